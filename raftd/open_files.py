@@ -1,7 +1,7 @@
 """Reserves file descriptors for the node itself, in case connections use up all others.
 
 Each connection needs one file descriptor (getrlimit(2)). Connections are bound by the soft limit.
-`from_reserve` and `patiently` may exceed it.
+`from_reserve` and `with_retries` may exceed it.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ def from_reserve(call: Callable[..., T], *args: object) -> T:
         return call(*args)
 
 
-def patiently(call: Callable[..., T], *args: object) -> T:
+def with_retries(call: Callable[..., T], *args: object) -> T:
     """Like `from_reserve`, but wait while the reserve is used up, too. For worker threads only."""
     waiting = False
     while True:

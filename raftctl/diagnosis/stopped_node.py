@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 SYSTEM_DIRECTORY = Path("/etc/raftd")
 _UNKNOWN = "in an unknown state"
-_PATIENCE_S = 60
+_TIMEOUT_S = 60
 _FULL_BYTES = 16 << 20
 
 
@@ -129,7 +129,7 @@ def _raftd(command: str, path: Path) -> tuple[int, str, str]:
         stdin=subprocess.DEVNULL,
         capture_output=True,
         errors="replace",
-        timeout=_PATIENCE_S,
+        timeout=_TIMEOUT_S,
         check=False,
     )
     return done.returncode, done.stdout, "; ".join(done.stderr.splitlines())

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from raftd.ha.cluster.responses import Entry, LogInfo, Segment
 
 _STATES = ("uncommitted", "committed", "applied", "truncated")
-_LOOKS = {"committed": "strong", "applied": "good", "truncated": "struck"}
+_STYLES = {"committed": "strong", "applied": "good", "truncated": "struck"}
 _KINDS = {"configuration": "config"}
 _MARKS_BELOW = 100
 _PRECISE_FROM = 120
@@ -74,7 +74,7 @@ class EntryLines:
             return printer.paint(text, "struck")
         start = 0 if self._marks else sum(self._widths[:3]) + 3
         end = start + (1 if self._marks else len(clean(state)))
-        return text[:start] + printer.paint(text[start:end], _LOOKS.get(state, "")) + text[end:]
+        return text[:start] + printer.paint(text[start:end], _STYLES.get(state, "")) + text[end:]
 
     @property
     def _marks(self) -> bool:
@@ -123,7 +123,7 @@ def entry_at_length(entry: Entry, payload: bytes, width: int, paint: Paint) -> l
         ("Index", Cell(str(entry["index"]))),
         ("Term", Cell(str(entry["term"]))),
         ("Time", Cell(formats.moment(entry["time_ms"], precise=True))),
-        ("State", Cell(entry["state"], _LOOKS.get(entry["state"], ""))),
+        ("State", Cell(entry["state"], _STYLES.get(entry["state"], ""))),
         ("Kind", Cell(entry["kind"])),
         ("Who", Cell(who if uid in {None, formats.REMOTE_UID} else f"{who} (uid {uid})")),
         ("What", Cell(entry["what"])),

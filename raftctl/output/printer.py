@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, ReaderGone
 
-_LOOKS = {"good": "32", "bad": "1;31", "strong": "1", "faint": "2", "struck": "2;9"}
+_STYLES = {"good": "32", "bad": "1;31", "strong": "1", "faint": "2", "struck": "2;9"}
 _COLUMNS_ELSEWHERE = 80
 UNLIMITED = sys.maxsize
 
@@ -73,7 +73,7 @@ class Printer:
 
     def paint(self, text: str, look: str) -> str:
         """Style `text` if colors are enabled. `look` is good, bad, strong, faint or struck."""
-        return f"\x1b[{_LOOKS[look]}m{text}\x1b[0m" if self.colours and look else text
+        return f"\x1b[{_STYLES[look]}m{text}\x1b[0m" if self.colours and look else text
 
     def lines(self, lines: Iterable[str]) -> None:
         self.text("".join(f"{line}\n" for line in lines))

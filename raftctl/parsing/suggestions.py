@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from difflib import get_close_matches
 
-_HABITS = {
+_EQUIVALENTS = {
     "get": "kv get",
     "put": "kv put",
     "set": "kv put",
@@ -43,7 +43,7 @@ def no_command(path: str, name: str, commands: Sequence[str]) -> str:
     """Return the error for an unknown command of `path` (e.g. "raftctl kv"), with a suggestion."""
     program, _, group = path.partition(" ")
     begun = [command for command in commands if command.startswith(name)]
-    meant = _HABITS.get(f"{group} {name}".strip()) or _HABITS.get(name, "")
+    meant = _EQUIVALENTS.get(f"{group} {name}".strip()) or _EQUIVALENTS.get(name, "")
     if group and not meant.startswith(f"{group} "):
         meant = ""
     if not meant and (close := begun or get_close_matches(name, commands, n=1)):

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
 _UNITS = {"s": 1, "min": 60, "m": 60, "h": 3600, "d": 86_400}
-_MOST = 3650 * _UNITS["d"]
+_MAX_TTL = 3650 * _UNITS["d"]
 
 
 def seconds(text: str, least: int = 1) -> int:
@@ -30,7 +30,7 @@ def seconds(text: str, least: int = 1) -> int:
         found = math.ceil(quantities.duration_s(text))
     except ValueError as error:
         raise click.BadParameter(f"{error}.") from None
-    if not least <= found <= _MOST:
+    if not least <= found <= _MAX_TTL:
         raise click.BadParameter(f"{text!r} is not a duration from {least}s to 3650d.")
     return found
 

@@ -12,7 +12,7 @@ base/
 kv/
     store, intervals                    reads and writes, by prefix and by etcd's key ranges
     validation, proposals, own_writes   checking a command, proposing it, reading it back
-    watches, audience, revisions        watches, and the fan-out of changes to them
+    watches, watch_index, revisions     watches, and the fan-out of changes to them
     endpoints                           what remote clients need to choose a node
 leases/
     leases, lease_finder, ttls          granting, renewing and revoking leases

@@ -19,7 +19,7 @@ import msgspec
 from raftd import pem
 from raftd.config import lifetimes, x509
 
-_UNTIMELY = {9, 10}
+_VALIDITY_ERRORS = {9, 10}
 """OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and _HAS_EXPIRED."""
 _COPY = "copy it from the host where you ran `raftd certificates`"
 SERVICE_USER = "raftd"
@@ -111,10 +111,10 @@ def load(files: TlsFiles, name: str) -> Credentials:
     try:
         # An expired list stays in use, so the dates are tested without it.
         if revoked is not None:
-            _try_out(own, files.crl_file)
-        _try_out(own, None)
+            _self_test(own, files.crl_file)
+        _self_test(own, None)
     except ssl.SSLCertVerificationError as error:
-        if error.verify_code in _UNTIMELY:
+        if error.verify_code in _VALIDITY_ERRORS:
             return msgspec.structs.replace(own, untimely=error.verify_message)
         raise CredentialsError(
             f"{files.cert_file}: peers would reject it: {error.verify_message.rstrip('.')}; it must"
@@ -170,7 +170,7 @@ def read_pair(cert_file: Path, key_file: Path, remedy: str = _COPY) -> tuple[str
     """Read a certificate chain and its key, and check that they match. Raises CredentialsError."""
     certificate = read_pem(cert_file, pem.CERTIFICATE, remedy=remedy)
     key = read_pem(key_file, pem.PRIVATE_KEY, remedy=remedy)
-    demand_private(key_file)
+    require_private(key_file)
     try:
         x509.load_key(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), certificate, key)
     except ssl.SSLError as error:
@@ -183,7 +183,7 @@ def read_pair(cert_file: Path, key_file: Path, remedy: str = _COPY) -> tuple[str
     return certificate, key
 
 
-def demand_private(key: Path) -> None:
+def require_private(key: Path) -> None:
     """Raise CredentialsError if other users can access `key`.
 
     The group root may have access, because systemd's LoadCredential= creates such files."""
@@ -218,7 +218,7 @@ def refuse_revoked(context: ssl.SSLContext, revoked: str) -> None:
     context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
 
 
-def _try_out(own: Credentials, crl_file: Path | None) -> None:
+def _self_test(own: Credentials, crl_file: Path | None) -> None:
     """Check that the node would accept itself. With `crl_file`, check revocation instead of dates.
 
     Raises OSError, _OtherName, CredentialsError."""
@@ -231,14 +231,14 @@ def _try_out(own: Credentials, crl_file: Path | None) -> None:
         except ssl.SSLError as error:
             raise CredentialsError(f"{crl_file}: has a corrupt revocation list; {_COPY}") from error
         context.verify_flags |= x509.NO_CHECK_TIME
-    certificate = shake_hands(server, client, own.name).getpeercert()
+    certificate = handshake(server, client, own.name).getpeercert()
     assert certificate is not None
     common_names = x509.common_names(certificate)
     if common_names != [own.name]:
         raise _OtherName(", ".join(common_names))
 
 
-def shake_hands(
+def handshake(
     server: ssl.SSLContext, client: ssl.SSLContext, name: str | None = None
 ) -> ssl.SSLObject:
     """Connect the two in memory and return the client's end. Raises ssl.SSLError if one refuses."""

@@ -15,7 +15,7 @@ import msgspec
 
 from raftd import pem
 from raftd.config import credentials, x509
-from raftd.config.credentials import Credentials, CredentialsError, shake_hands
+from raftd.config.credentials import Credentials, CredentialsError, handshake
 
 MAX_BYTES = 32 << 10
 """Enough for some 600 certificates. Each configuration of the members contains the list, and so
@@ -62,17 +62,17 @@ def check(own: Credentials, revoked: str) -> None:
         for protocol in (ssl.PROTOCOL_TLS_CLIENT, ssl.PROTOCOL_TLS_SERVER)
     )
     try:
-        shake_hands(server, client)
+        handshake(server, client)
     except ssl.SSLCertVerificationError as error:
         if error.verify_message == REVOKED:
-            raise CredentialsError(cuts_off(own.name)) from error
+            raise CredentialsError(lockout_error(own.name)) from error
         raise CredentialsError(
             f"nodes cannot use the list ({error.verify_message}): create it on the host that has"
             " this cluster's ca.key"
         ) from error
 
 
-def cuts_off(name: str) -> str:
+def lockout_error(name: str) -> str:
     """Return the error message for a list that revokes the certificate of a member."""
     return f"the list would lock out the member {name}: remove it first, or renew its certificate"
 

@@ -157,7 +157,7 @@ async def _run(
             store,
             transport,
             _settings(config),
-            dice=random.SystemRandom(),
+            rng=random.SystemRandom(),
             addresses=config.members,
             state_trace=_state_trace(config),
             warnings=transport.warnings,
@@ -168,7 +168,7 @@ async def _run(
         manager = ServiceManager(scheduler)
         reload = Reload(scheduler, config, manager, transport)
         try:
-            _demand_address(config, node)
+            _require_address(config, node)
             _warn_of_other_members(config, node)
             with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals:
                 async with trio.open_nursery() as nursery:
@@ -239,7 +239,7 @@ async def _serve(
         nursery.start_soon(
             publish_node, node, api.store, os.environb.get(b"BOOT_ID"), api.endpoints.own_value
         )
-        nursery.start_soon(manager.tell_status, lambda: status_line(node.report()))
+        nursery.start_soon(manager.report_status, lambda: status_line(node.report()))
         nursery.start_soon(manager.feed_watchdog, lambda: node.is_responsive)
         nursery.start_soon(process.collect_when_quiet)
         nursery.start_soon(process.lock_memory_after, node.renewals.voter.first_lease)
@@ -255,12 +255,12 @@ async def _serve(
             starting.start_soon(readiness.report, node, manager.ready)
             await _until_stopped(reload, signals)
             starting.cancel_scope.cancel()
-        patience = config.election_timeout_ms[1] / 1000
-        manager.stopping(patience)
+        timeout = config.election_timeout_ms[1] / 1000
+        manager.stopping(timeout)
         node.recorder.stopping()
         log.info("stopping %s", config.name, extra=journal.fields("node-stopped"))
         await api.leases.keep_before_stopping()
-        await node.hand_over(timeout=patience)
+        await node.hand_over(timeout=timeout)
         nursery.cancel_scope.cancel()
 
 
@@ -297,7 +297,7 @@ async def _until_stopped(reload: Reload, signals: AsyncIterator[int]) -> None:
         reload.in_background()
 
 
-def _demand_address(config: Config, node: Node) -> None:
+def _require_address(config: Config, node: Node) -> None:
     """Raise ConfigError if this node has no address although there are other members. The file may
     date from when the node was the only member."""
     members = node.core.state.configuration

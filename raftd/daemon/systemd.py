@@ -40,7 +40,7 @@ class ServiceManager:
         if self._notifier is not None:
             self._notifier.socket.close()
 
-    def _tell(self, message: str) -> None:
+    def _notify(self, message: str) -> None:
         kind = message.partition("=")[0]
         self._unsent.pop(kind, None)
         self._unsent[kind] = message
@@ -65,23 +65,25 @@ class ServiceManager:
             del self._unsent[kind]
 
     def ready(self) -> None:
-        self._tell("READY=1")
+        self._notify("READY=1")
 
     def reloading(self) -> None:
         now_us = time.clock_gettime_ns(time.CLOCK_MONOTONIC) // 1000
-        self._tell(f"RELOADING=1\nMONOTONIC_USEC={now_us}")
+        self._notify(f"RELOADING=1\nMONOTONIC_USEC={now_us}")
 
     def stopping(self, extra_s: float) -> None:
         """Report the shutdown. `extra_s` is how long a leadership transfer may take."""
-        self._tell(f"STOPPING=1\nSTATUS=stopping\nEXTEND_TIMEOUT_USEC={int((extra_s + 10) * 1e6)}")
+        self._notify(
+            f"STOPPING=1\nSTATUS=stopping\nEXTEND_TIMEOUT_USEC={int((extra_s + 10) * 1e6)}"
+        )
 
-    async def tell_status(self, describe: Callable[[], str]) -> None:
+    async def report_status(self, describe: Callable[[], str]) -> None:
         """Keep the status line of `systemctl status` up to date with `describe()`."""
         told = ""
         while self._notifier is not None:
             line = describe()
             if line != told:
-                self._tell(f"STATUS={line}")
+                self._notify(f"STATUS={line}")
                 told = line
             await trio.sleep(STATUS_INTERVAL)
 
@@ -92,7 +94,7 @@ class ServiceManager:
             return
         while True:
             if alive():
-                self._tell("WATCHDOG=1")
+                self._notify("WATCHDOG=1")
             await trio.sleep(int(microseconds) / 1e6 / 3)
 
 

@@ -24,6 +24,6 @@ Modules by job:
     Snapshots     snapshots (handler), snapshot_file, bbolt (etcd's file formats)
 
 Clients match etcd's errors by code and exact text, so never reword an error that imitates etcd.
-raftd's own error texts start with "raftd:". In this package, a *stranger* is a client that has not
+raftd's own error texts start with "raftd:". In this package, an *anonymous* client has not
 authenticated yet.
 """

@@ -33,7 +33,7 @@ from raftd.scheduler.pauses import growing_pauses
 
 log = logging.getLogger("raftd.etcd")
 
-LOOK_INTERVAL = 30.0
+POLL_INTERVAL = 30.0
 """The most seconds between checks of the certificate's age and the host's addresses."""
 _UNLISTED = client_list.Client()
 
@@ -93,14 +93,14 @@ class Admission:
         self.on_change: Callable[[], object] = bool
         """Called after the client list has changed."""
 
-    def demands_login(self, client: Client) -> bool:
+    def requires_login(self, client: Client) -> bool:
         if client.is_encrypted:
             return not client.certificate
         return self._settings.plaintext_needs_login
 
     def has_rights(self, client: Client) -> bool:
         """Return whether the connection has any rights without a login."""
-        if self.demands_login(client):
+        if self.requires_login(client):
             return False
         return not client.is_encrypted or self._list.entry(client) is not _UNLISTED
 
@@ -122,7 +122,7 @@ class Admission:
         return Caller.remote(name, hash(host), rights, self._list.revisions[name])
 
     def _caller_of(self, client: Client) -> Caller:
-        if self.demands_login(client):
+        if self.requires_login(client):
             return Caller.remote(client_list.UNNAMED, hash(client.host), Rights())
         if not client.is_encrypted:
             return Caller.remote(client_list.PLAINTEXT + client.host, hash(client.host))
@@ -212,10 +212,10 @@ class Admission:
             self._tls = None
 
     async def _keep_renewed(self, own: OwnCertificate) -> None:
-        for pause in growing_pauses(LOOK_INTERVAL):
+        for pause in growing_pauses(POLL_INTERVAL):
             await trio.sleep(pause)
             try:
                 await self._renew(own)
             except FAILURES as error:
                 log.warning("cannot renew the certificate of the etcd port: %s", error)
-                await trio.sleep(20 * LOOK_INTERVAL)
+                await trio.sleep(20 * POLL_INTERVAL)

@@ -1,7 +1,7 @@
 """`LoginLimiter` verifies passwords in a thread, one at a time, and rate-limits failed logins.
 
-The limit applies to each pair of asker and user name, so nobody can use up another client's
-attempts. Askers take turns. All strangers (unauthenticated clients) share one turn, and their wrong
+The limit applies to each pair of requester and user name, so nobody can use up another client's
+attempts. Requesters take turns. All anonymous clients share one turn, and their wrong
 passwords get at most half of the thread's time.
 """
 
@@ -23,18 +23,18 @@ log = logging.getLogger("raftd.etcd")
 
 _WARNING_INTERVAL = 60.0
 FAILURES, FORGOTTEN_AFTER = 10, 3.0
-"""An asker may fail FAILURES times in a row for one name, then once per FORGOTTEN_AFTER seconds."""
+"""A requester may fail FAILURES times in a row per name, then once per FORGOTTEN_AFTER seconds."""
 
 
 class LoginSource(NamedTuple):
-    """The source of a login attempt: an authenticated `client`, or a stranger in `network`."""
+    """The source of a login: an authenticated `client`, or an anonymous one in `network`."""
 
     client: str = ""
     network: str = ""
 
     @classmethod
-    def stranger(cls, host: str) -> LoginSource:
-        """Identify a stranger by its address, or by its /64, which one IPv6 host can fully own."""
+    def anonymous(cls, host: str) -> LoginSource:
+        """Identify an anonymous client by its address, or by its /64, which one host can own."""
         if ":" in host:
             host = str(ipaddress.IPv6Network((host.partition("%")[0], 64), strict=False))
         return cls(network=host)
@@ -45,18 +45,18 @@ class LoginLimiter:
 
     def __init__(self) -> None:
         self._forgotten_at: dict[tuple[LoginSource, str], float] = {}
-        """A leaky bucket for each asker and user name: the trio time at which all its failures are
+        """A leaky bucket for each requester and user name: the trio time when all its failures are
         forgotten. Each failure adds FORGOTTEN_AFTER seconds."""
         self._turns: WeakValueDictionary[LoginSource, trio.Lock] = WeakValueDictionary()
-        """One lock per asker, so that each asker has at most one check in the shared queue."""
-        self._strangers = trio.Lock()
-        self._strangers_resume = 0.0
-        """Strangers wait until this trio time. A failed check delays them by its own duration."""
+        """One lock per requester, so that each has at most one check in the shared queue."""
+        self._anonymous = trio.Lock()
+        self._anonymous_resume_at = 0.0
+        """Anonymous clients wait until this trio time. A failed check adds its own duration."""
         self._thread = trio.Lock()
         self._warned_at = -math.inf
 
     def log(self, failure: str) -> None:
-        """Log a failure, as a warning at most once a minute, so strangers cannot flood the log."""
+        """Log a failure, as a warning at most once a minute, so clients cannot flood the log."""
         if trio.current_time() - self._warned_at < _WARNING_INTERVAL:
             log.debug("%s", failure)
         else:
@@ -64,36 +64,38 @@ class LoginLimiter:
             log.warning("%s", failure)
 
     async def check(
-        self, asker: LoginSource, name: str, verify: Callable[[], Awaitable[bool]]
+        self, requester: LoginSource, name: str, verify: Callable[[], Awaitable[bool]]
     ) -> bool:
         """Run `verify` in turn and return its result. Raises Failure after too many failures."""
-        turn = self._turns.setdefault(asker, trio.Lock())
+        turn = self._turns.setdefault(requester, trio.Lock())
         async with turn:
-            debt = self._forgotten_at.get((asker, name), 0.0) - trio.current_time()
+            debt = self._forgotten_at.get((requester, name), 0.0) - trio.current_time()
             if debt > (FAILURES - 1) * FORGOTTEN_AFTER:
                 raise Failure(status.TOO_MANY_REQUESTS)
-            if asker.client:
-                return await self._verify(asker, name, verify)
-            async with self._strangers:
-                await trio.sleep_until(self._strangers_resume)
-                return await self._verify(asker, name, verify)
+            if requester.client:
+                return await self._verify(requester, name, verify)
+            async with self._anonymous:
+                await trio.sleep_until(self._anonymous_resume_at)
+                return await self._verify(requester, name, verify)
 
     async def _verify(
-        self, asker: LoginSource, name: str, verify: Callable[[], Awaitable[bool]]
+        self, requester: LoginSource, name: str, verify: Callable[[], Awaitable[bool]]
     ) -> bool:
         async with self._thread:
             began = trio.current_time()
-            with trio.CancelScope(shield=True):  # a failure counts even if the asker disconnects
+            with trio.CancelScope(
+                shield=True
+            ):  # a failure counts even if the requester disconnects
                 is_right = await verify()
             if not is_right:
-                self._count_failure(asker, name, began)
+                self._count_failure(requester, name, began)
         return is_right
 
-    def _count_failure(self, asker: LoginSource, name: str, began: float) -> None:
+    def _count_failure(self, requester: LoginSource, name: str, began: float) -> None:
         now = trio.current_time()
         self._forgotten_at = {key: at for key, at in self._forgotten_at.items() if at > now}
-        self._forgotten_at[asker, name] = (
-            self._forgotten_at.get((asker, name), now) + FORGOTTEN_AFTER
+        self._forgotten_at[requester, name] = (
+            self._forgotten_at.get((requester, name), now) + FORGOTTEN_AFTER
         )
-        if not asker.client:
-            self._strangers_resume = now + (now - began)
+        if not requester.client:
+            self._anonymous_resume_at = now + (now - began)

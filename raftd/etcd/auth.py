@@ -18,7 +18,7 @@ from raftd.etcd.call import Call
 from raftd.etcd.messages import Message, pb
 from raftd.etcd.status import Failure, Grpc, Status
 
-_PATIENCE = 1.0
+_CATCH_UP_TIMEOUT = 1.0
 """Seconds to wait for the cluster when looking up whether a client that needs no login has a
 password."""
 
@@ -29,16 +29,16 @@ async def authenticate(call: Call, request: Message) -> Message:
         raise Failure(status.NO_AUTHENTICATION)
     logins, deadline = call.api.clients.logins, trio.current_time() + call.timeout
     with trio.move_on_at(deadline):
-        asker = await port.callers.asker_of(call)
+        requester = await port.callers.requester_of(call)
         client = await logins.client(name, timeout=call.timeout)
         if not (client.password or port.admission.has_passwords):
             raise Failure(status.WRONG_PASSWORD)
         login = Login(name, client.stamp, 0)
-        source = Source(LoginSource.stranger(connection.client.host).network, name, client.stamp)
-        async with logins.recent.after_first_check(source, asker):
+        source = Source(LoginSource.anonymous(connection.client.host).network, name, client.stamp)
+        async with logins.recent.after_first_check(source, requester):
             verified = logins.recent.find(source, request.password)
             if verified is None:
-                await _check(call, asker, deadline, name, request.password, client.password)
+                await _check(call, requester, deadline, name, request.password, client.password)
                 is_listed = partial(port.admission.accepts, login)
                 verified = logins.recent.add(source, request.password, is_listed)
         if not await logins.is_reusable(verified.token, timeout=call.timeout):
@@ -49,14 +49,14 @@ async def authenticate(call: Call, request: Message) -> Message:
 
 
 async def _check(
-    call: Call, asker: LoginSource, deadline: float, name: str, password: str, hashed: str
+    call: Call, requester: LoginSource, deadline: float, name: str, password: str, hashed: str
 ) -> None:
     """Check a password with bcrypt. Raises Failure if it is wrong, or cannot be checked in time."""
     port, host = call.port, call.exchange.connection.client.host
     matches = partial(port.scheduler.in_thread, password_hash.matches, password, hashed)
-    in_turn = partial(port.attempts.check, asker, name, matches)
+    in_turn = partial(port.attempts.check, requester, name, matches)
     try:
-        is_right = await call.api.clients.logins.queue.run(asker, deadline, in_turn)
+        is_right = await call.api.clients.logins.queue.run(requester, deadline, in_turn)
     except Busy as error:
         port.attempts.log(f"rejected a login from {host}: {error}")
         # Clients treat this code as temporary, unlike that of status.TOO_MANY_REQUESTS.
@@ -72,7 +72,7 @@ async def _has_password(call: Call, name: str) -> bool:
     """Return whether `name` has a password. Without a quorum, use this node's copy of the list."""
     if call.api.endpoints.leader is not None:
         with suppress(CallFailed):
-            timeout = min(_PATIENCE, call.timeout / 2)
+            timeout = min(_CATCH_UP_TIMEOUT, call.timeout / 2)
             return bool((await call.api.clients.logins.client(name, timeout=timeout)).password)
     return call.port.admission.has_password(name)
 

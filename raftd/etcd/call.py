@@ -26,8 +26,8 @@ from raftd.etcd.port_interface import PortInterface
 from raftd.etcd.status import Failure, Grpc, Status, invalid, status_of
 from raftd.http.exchange import NO_MEMORY, Exchange
 from raftd.http.output import Pieces
-from raftd.scheduler.crowd import Signal
 from raftd.scheduler.future import Future
+from raftd.scheduler.wake_queue import Signal
 
 log = logging.getLogger("raftd.etcd")
 
@@ -56,7 +56,7 @@ class Call(ABC):
     """The scheduler time at which the client's `grpc-timeout` expires. It cancels `spawn` tasks."""
     size = 0
     """The size of the request in bytes. Set only for writes, for the `Gate`."""
-    is_sent_away = False
+    is_rejected = False
     """The call was ended because this node cannot apply entries. The client is expected to retry on
     another node, so it keeps its place in a lock queue."""
     on_done: Callable[[], object] | None = None
@@ -169,7 +169,7 @@ class Call(ABC):
             exchange.on_input = self._more_input
         elif not exchange.has_room:  # a serializable read would build its response immediately
             exchange.on_input = self._take_request
-            exchange.when_room(exchange.tell_again)
+            exchange.when_room(exchange.notify_later)
         elif self.method.writes:
             self.size = len(exchange.body)
             self.port.gate.enter(self)
@@ -252,7 +252,7 @@ class Call(ABC):
             self.leave_gate()
             return
         scope = trio.CancelScope(deadline=self.deadline)
-        self.exchange.on_close = partial(self.port.crowd.add, scope.cancel)
+        self.exchange.on_close = partial(self.port.wakeups.add, scope.cancel)
         self.exchange.retain()
         self.port.scheduler.in_task(self.paced, self._supervise, work, scope)
 
@@ -280,7 +280,7 @@ class Call(ABC):
         if self.method.kind is Kind.TASK:
             self.reply(await self.method.handler(self, *request))
             return
-        with self.port.lasting(self):
+        with self.port.long_lived(self):
             await self.method.handler(self, *request)
         self.end(status.OK)
 
@@ -317,7 +317,7 @@ class Call(ABC):
         while not self.exchange.has_room:
             if self.exchange.is_gone:
                 raise Failure(status.STOPPED)
-            room = Signal(self.port.crowd)
+            room = Signal(self.port.wakeups)
             self.exchange.when_room(room.set)
             await room.wait()
 

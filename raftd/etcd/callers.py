@@ -31,7 +31,7 @@ from raftd.http.listener import Listener
 from raftd.scheduler.turns import Owner
 
 UPKEEP_INTERVAL = 60.0
-STRANGERS_CALLS = 256
+MAX_ANONYMOUS_CALLS = 256
 """The limit on concurrent calls from clients that have not logged in. Their requests must also be
 small, so that they cannot use up the memory of authenticated clients."""
 _PUBLIC = {"Auth/Authenticate", "Cluster/MemberList"}
@@ -61,14 +61,14 @@ class Callers:
         """Calls that were authenticated by a token. They end if the password or rights change."""
         self._connections: WeakKeyDictionary[Connection, Login] = WeakKeyDictionary()
         """The latest login on each connection. It affects only limits, and grants no rights."""
-        self._of_strangers: list[Call] = []
-        """Open calls that count against STRANGERS_CALLS, oldest first."""
+        self._anonymous_calls: list[Call] = []
+        """Open calls that count against MAX_ANONYMOUS_CALLS, oldest first."""
         admission.on_change = self._end_outdated
 
     def begin(self, call: Call) -> None:
         """Authenticate and start `call`, which so far has the rights of its connection."""
         connection = call.exchange.connection
-        must_log_in = self._admission.demands_login(connection.client)
+        must_log_in = self._admission.requires_login(connection.client)
         if not must_log_in and call.exchange.headers.keys().isdisjoint(_TOKEN_HEADERS):
             call.begin()
             return
@@ -125,7 +125,7 @@ class Callers:
         self.recognize(connection, login)
 
     def recognize(self, connection: Connection, login: Login) -> None:
-        """Mark the connection as authenticated, so the limits for strangers no longer apply."""
+        """Mark the connection as authenticated, which lifts the limits for anonymous clients."""
         self._connections[connection] = login
         if not connection.owner.uid and connection in self._budget.connections:
             self._budget.discard(connection)
@@ -136,7 +136,7 @@ class Callers:
         login = self._connections.get(connection)
         return login if login is not None and self._admission.accepts(login) else None
 
-    async def asker_of(self, call: Call) -> LoginSource:
+    async def requester_of(self, call: Call) -> LoginSource:
         """Identify the source of a login attempt, for rate limiting.
 
         etcd's client library logs in for each stream, and sends its previous token when it does."""
@@ -147,7 +147,7 @@ class Callers:
         if login is None and is_token(token):
             login = await self._logins.find(token, stale=True, timeout=call.timeout)
         if login is None or not self._admission.accepts(login):
-            return LoginSource.stranger(connection.client.host)
+            return LoginSource.anonymous(connection.client.host)
         self.recognize(connection, login)
         return LoginSource(login.client)
 
@@ -155,12 +155,12 @@ class Callers:
         exchange = call.exchange
         if exchange.on_input is not None:
             exchange.on_input = partial(_if_small, call, exchange.on_input)
-        self._of_strangers = [each for each in self._of_strangers if self._is_of_stranger(each)]
-        self._of_strangers.append(call)
-        if len(self._of_strangers) > STRANGERS_CALLS:
-            self._of_strangers.pop(0).end(status.TOO_MANY_REQUESTS)
+        self._anonymous_calls = [each for each in self._anonymous_calls if self._is_anonymous(each)]
+        self._anonymous_calls.append(call)
+        if len(self._anonymous_calls) > MAX_ANONYMOUS_CALLS:
+            self._anonymous_calls.pop(0).end(status.TOO_MANY_REQUESTS)
 
-    def _is_of_stranger(self, call: Call) -> bool:
+    def _is_anonymous(self, call: Call) -> bool:
         return not (call.exchange.is_gone or self._logged_in(call.exchange.connection))
 
     def _end_outdated(self) -> None:

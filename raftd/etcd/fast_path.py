@@ -33,11 +33,11 @@ _Gets = list[tuple[Call, bytes]]
 class FastPath:
     """The fast path. `get`, `put` and `txn` return False, without side effects, to decline."""
 
-    def __init__(self, port: PortInterface[Call], long_get: Callable[[Call, Select], None]) -> None:
+    def __init__(self, port: PortInterface[Call], slow_get: Callable[[Call, Select], None]) -> None:
         self._port = port
         self._intervals = port.api.intervals
         self._endpoints = port.api.endpoints
-        self._long_get = long_get
+        self._slow_get = slow_get
         self._gathered: dict[tuple[Caller, int], _Gets] = {}
         """The gets of this turn, grouped by caller and timeout in ticks. Each group is a query."""
         self._gets = 0
@@ -93,19 +93,19 @@ class FastPath:
         kv = response.kvs.add()
         for number, (call, key) in enumerate(gets):
             if number >= len(rows) or not call.exchange.has_room:
-                self._leave_to_long_path(call, key, began)
+                self._use_slow_path(call, key, began)
             elif (row := rows[number]) is None:
                 call.reply(missing)
             else:
                 kv.key, kv.value, kv.create_revision, kv.mod_revision, kv.version, kv.lease = row
                 call.reply(response)
 
-    def _leave_to_long_path(self, call: Call, key: bytes, began: float) -> None:
+    def _use_slow_path(self, call: Call, key: bytes, began: float) -> None:
         """Retry a get on the long path, which reads a value only when there is room to send it."""
         if not call.exchange.is_gone:
             call.timeout -= self._port.scheduler.now - began
             try:
-                self._long_get(call, Select(key))
+                self._slow_get(call, Select(key))
             except Exception as error:
                 call.fail(error)
 

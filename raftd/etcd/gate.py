@@ -13,14 +13,14 @@ from raftd.scheduler.scheduler import Scheduler
 
 SMALL_BYTES = 1 << 10
 """Requests up to this size bypass the gate. The listener's budget limits their number."""
-BYTES_UNDER_WAY = 4 << 20
+MAX_IN_FLIGHT_BYTES = 4 << 20
 _BYTES_PER_TURN = 64 << 10
 
 
 class Gate:
     def __init__(self, scheduler: Scheduler) -> None:
         self._scheduler = scheduler
-        self._free = BYTES_UNDER_WAY
+        self._free = MAX_IN_FLIGHT_BYTES
         """Bytes that can still be admitted. The last call that is admitted can make it negative."""
         self._waiting: dict[object, dict[Call, None]] = {}
         """The waiting calls of each connection, in order. Connections are served round-robin."""

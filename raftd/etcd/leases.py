@@ -23,7 +23,7 @@ from raftd.etcd.status import Failure, invalid
 MIN_TTL = 2
 """As in etcd. With a TTL of 1, any slow renewal would leave less than a whole second."""
 MAX_TTL = 9_000_000_000
-_AT_ONCE = 256
+_BATCH_SIZE = 256
 """The maximum number of keep-alives from one stream that are renewed in one batch."""
 
 
@@ -33,16 +33,16 @@ async def grant(call: Call, request: Message) -> Message:
     if request.ID < 0:
         raise invalid("the lease ID must be positive, or 0 to have one assigned")
     leases, deadline = call.api.leases, trio.current_time() + call.timeout
-    ttl = max(request.TTL, MIN_TTL, math.ceil(leases.least_ttl_ms / 1000))
+    ttl = max(request.TTL, MIN_TTL, math.ceil(leases.min_ttl_ms / 1000))
     held = await call.api.remote_leases.grant(
         ttl * 1000, request.ID, caller=call.caller, timeout=call.timeout
     )
     if leases.seconds_left(held) < ttl:
         # Many clients ignore the TTL of this response, so try to restore what an election has
         # cost. The lease exists, so a renewal that fails must not make the call fail.
-        patience = min(deadline - trio.current_time(), ttl) / 2
+        timeout = min(deadline - trio.current_time(), ttl) / 2
         with suppress(NoQuorum, Busy):
-            held = await leases.keep_alive(held.id, caller=call.caller, timeout=max(0, patience))
+            held = await leases.keep_alive(held.id, caller=call.caller, timeout=max(0, timeout))
     if (left := leases.seconds_left(held)) < 1:
         raise Failure(status.TIMED_OUT)
     return pb.LeaseResponse(header=call.port.header(), ID=held.id, TTL=left)
@@ -59,7 +59,7 @@ async def keep_alive(call: Call) -> None:
     """Serve a keep-alive stream, responding in request order. A missing lease gets TTL 0."""
     while (request := await call.receive()) is not None:
         ids = [request.ID]
-        ids += [each.ID for each in islice(iter(call.receive_now, None), _AT_ONCE - 1)]
+        ids += [each.ID for each in islice(iter(call.receive_now, None), _BATCH_SIZE - 1)]
         await call.turn(len(ids))
         await call.room()
         revision = call.api.intervals.revision  # taken first: the lease was alive at it

@@ -50,7 +50,7 @@ _NO_LEADER_KEY = Status(Grpc.UNKNOWN, '"leader" field must be provided')
 
 
 async def lock(call: Call, request: Message) -> Message:
-    own = await _win(call, request.name, request.lease, None)
+    own = await _acquire(call, request.name, request.lease, None)
     return pb.LockResponse(header=call.port.header(), key=own.key)
 
 
@@ -60,7 +60,7 @@ async def unlock(call: Call, request: Message) -> Message:
 
 
 async def campaign(call: Call, request: Message) -> Message:
-    own = await _win(call, request.name, request.lease, request.value)
+    own = await _acquire(call, request.name, request.lease, request.value)
     won = pb.LeaderKey(name=request.name, key=own.key, rev=own.created, lease=own.lease)
     return pb.CampaignResponse(header=call.port.header(), leader=won)
 
@@ -91,7 +91,7 @@ async def observe(call: Call, request: Message) -> None:
     """Send each leader, and each value that it proclaims."""
     name, told = request.name, None
     while True:
-        found = await _patiently(lambda: _oldest(call, name))
+        found = await _with_retries(lambda: _oldest(call, name))
         watching = call.api.intervals.watch(
             *queue_of(name), after=found.revision, previous=False, caller=call.caller
         )
@@ -119,7 +119,7 @@ def _still_exists(request: Message) -> Condition:
     return Condition(required_key(request.leader), b"", "created", "=", request.leader.rev)
 
 
-async def _win(call: Call, name: bytes, lease: int, value: bytes | None) -> Item:
+async def _acquire(call: Call, name: bytes, lease: int, value: bytes | None) -> Item:
     """Join the queue, and return the caller's key once it is the oldest."""
     check(call.caller, Action.WRITE, name + b"/", prefix=True)
     is_made_here = not lease
@@ -140,14 +140,14 @@ async def _win(call: Call, name: bytes, lease: int, value: bytes | None) -> Item
 async def _wait_in_queue(call: Call, name: bytes, lease: int, value: bytes | None) -> Item:
     queued = _queue(call, key_of(name, lease), lease, value)
     try:
-        with call.port.lasting(call):
+        with call.port.long_lived(call):
             (own,) = items_of(await queued)
             call.leave_gate()
             while not await _is_first(call, name, own):
                 await call.turn()
     except trio.Cancelled:
         # A client that has to retry on another node keeps its place in the queue.
-        if not (call.port.is_stopping or call.is_sent_away):
+        if not (call.port.is_stopping or call.is_rejected):
             queued.future.when_done(lambda _: _leave(call, name, queued))
         raise
     except CallFailed as error:
@@ -170,7 +170,7 @@ async def _is_first(call: Call, name: bytes, own: Item) -> bool:
     return False."""
     exists = Condition(own.key, b"", "created", "=", own.created)
     look = Transaction((exists,), (predecessor(name, own.created),))
-    done = await _patiently(lambda: _transact(call, look))
+    done = await _with_retries(lambda: _transact(call, look))
     if not done.succeeded:
         raise Failure(_EXPIRED)
     if not (before := items_of(done)):
@@ -213,7 +213,7 @@ def _transact(call: Call, txn: Transaction) -> PendingResult[Transacted]:
     return call.api.intervals.transact(txn, caller=call.caller, timeout=call.port.timeout)
 
 
-async def _patiently(read: Callable[[], PendingResult[T]]) -> T:
+async def _with_retries(read: Callable[[], PendingResult[T]]) -> T:
     """Retry `read` after temporary failures, so that lock waiters survive a leader election."""
     while True:
         with suppress(NoQuorum, Busy, OutcomeUnknown):

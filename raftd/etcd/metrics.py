@@ -15,7 +15,7 @@ from raftd.http.exchange import Headers
 
 _TEXT: Headers = ((b"content-type", b"text/plain; version=0.0.4; charset=utf-8"),)
 _FSYNC = "etcd_disk_wal_fsync_duration_seconds"
-_LEAST_BOUND, _LARGEST_BOUND = 0.001, 8.192
+_MIN_BOUND, _MAX_BOUND = 0.001, 8.192
 """The range of etcd's buckets. Aggregating over etcd and raftd servers requires equal buckets."""
 
 
@@ -59,7 +59,7 @@ def _fsyncs(call: Call) -> Iterator[str]:
     bounds, counts, seconds = call.api.endpoints.fsyncs
     yield from _head(_FSYNC, "histogram", "Time to write and sync one batch of the log.")
     for bound, count in zip(bounds, accumulate(counts), strict=False):
-        if _LEAST_BOUND <= bound <= _LARGEST_BOUND:
+        if _MIN_BOUND <= bound <= _MAX_BOUND:
             yield f'{_FSYNC}_bucket{{le="{bound}"}} {count}'
     yield f'{_FSYNC}_bucket{{le="+Inf"}} {sum(counts)}'
     yield f"{_FSYNC}_sum {seconds}"

@@ -27,8 +27,8 @@ from raftd.etcd.status import Grpc, Status
 from raftd.http.exchange import Exchange
 from raftd.http.http2 import Http2
 from raftd.http.listener import Listener
-from raftd.scheduler.crowd import Crowd
 from raftd.scheduler.scheduler import Scheduler
+from raftd.scheduler.wake_queue import WakeQueue
 
 log = logging.getLogger("raftd.etcd")
 
@@ -49,7 +49,7 @@ class Port:
         self.scheduler = scheduler
         self.api = api
         self.timeout = _TIMEOUT + 2 * api.endpoints.election_timeout
-        self.crowd = Crowd(scheduler)
+        self.wakeups = WakeQueue(scheduler)
         """Spreads mass wake-ups and cancellations of tasks over several turns of the event loop."""
         self.gate = Gate(scheduler)
         self.encoding = trio.Lock()
@@ -63,8 +63,8 @@ class Port:
         self.admission = Admission(api, self.listener, settings, data_dir)
         self.callers = Callers(api, self.admission, self.listener)
         self.attempts = LoginLimiter()
-        self._lasting: set[Call] = set()
-        """Streams and lock waiters, which have no time limit. See `lasting`."""
+        self._long_lived: set[Call] = set()
+        """Streams and lock waiters, which have no time limit. See `long_lived`."""
         ids = pb.Header(cluster_id=api.endpoints.cluster_id, member_id=api.endpoints.id)
         self._response = pb.HeaderResponse(header=ids)
         self._header = self._response.header
@@ -86,7 +86,7 @@ class Port:
                 await self._end_unservable_calls()
             finally:
                 self.is_stopping = True
-                for call in self._lasting:
+                for call in self._long_lived:
                     call.end(status.STOPPED)
 
     def _handle(self, exchange: Exchange) -> None:
@@ -102,14 +102,14 @@ class Port:
             exchange.refuse(400, "gRPC requires HTTP/2 and POST")
 
     def _begin(self, call: Call) -> None:
-        if self._send_away_if_stuck(call):
+        if self._reject_if_stuck(call):
             return
         if call.needs_leader and self.api.endpoints.awaits_first_leader:
             call.spawn(partial(self._begin_with_first_leader, call))
         else:
             self.callers.begin(call)
 
-    def _send_away_if_stuck(self, call: Call) -> bool:
+    def _reject_if_stuck(self, call: Call) -> bool:
         """End the call if this node cannot apply entries. Returns whether it was ended.
 
         Such a node has an outdated list of clients, and its lock waiters never learn that it is
@@ -117,7 +117,7 @@ class Port:
         reason = self.api.endpoints.why_stuck
         if reason is None or methods.is_always_served(call.method):
             return False
-        call.is_sent_away = True
+        call.is_rejected = True
         call.end(Status(Grpc.UNAVAILABLE, f"raftd: {reason}"))
         return True
 
@@ -149,26 +149,26 @@ class Port:
         return self._encoded
 
     @contextmanager
-    def lasting(self, call: Call) -> Iterator[None]:
+    def long_lived(self, call: Call) -> Iterator[None]:
         """Register a call that has no time limit, so the port can end it when the client should
         switch to another node."""
-        self._lasting.add(call)
+        self._long_lived.add(call)
         try:
             yield
         finally:
-            self._lasting.remove(call)
+            self._long_lived.remove(call)
 
     async def _end_unservable_calls(self) -> None:
         endpoints, leaderless = self.api.endpoints, 0
         while True:
             await trio.sleep(endpoints.election_timeout)
             leaderless = 0 if endpoints.leader else leaderless + 1
-            for call in self._lasting:
-                self._send_away_if_stuck(call)
+            for call in self._long_lived:
+                self._reject_if_stuck(call)
             if not endpoints.serves_clients:
-                for call in self._lasting:
+                for call in self._long_lived:
                     call.end(status.STOPPED)
             elif leaderless >= _LEADERLESS_TIMEOUTS:
-                for call in self._lasting:
+                for call in self._long_lived:
                     if call.needs_leader:
                         call.end(status.NO_LEADER)

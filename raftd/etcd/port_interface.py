@@ -18,8 +18,8 @@ from raftd.etcd.admission import Admission
 from raftd.etcd.attempts import LoginLimiter, LoginSource
 from raftd.etcd.messages import Message
 from raftd.http.connection import Connection
-from raftd.scheduler.crowd import Crowd
 from raftd.scheduler.scheduler import Scheduler
+from raftd.scheduler.wake_queue import WakeQueue
 
 Call_contra = TypeVar("Call_contra", contravariant=True)
 
@@ -30,7 +30,7 @@ class _Gate(Protocol[Call_contra]):
 
 class _Callers(Protocol[Call_contra]):
     def recognize(self, connection: Connection, login: Login) -> None: ...
-    async def asker_of(self, call: Call_contra) -> LoginSource: ...
+    async def requester_of(self, call: Call_contra) -> LoginSource: ...
 
 
 class _FastPath(Protocol[Call_contra]):
@@ -43,7 +43,7 @@ class PortInterface(Protocol[Call_contra]):
     scheduler: Scheduler
     api: Api
     timeout: float
-    crowd: Crowd
+    wakeups: WakeQueue
     encoding: trio.Lock
     is_stopping: bool
     version: str
@@ -59,4 +59,4 @@ class PortInterface(Protocol[Call_contra]):
 
     def header(self, revision: int | None = None) -> Message: ...
     def encoded_header(self, encode: Callable[[Message], bytes], revision: int) -> bytes: ...
-    def lasting(self, call: Call_contra) -> AbstractContextManager[None]: ...
+    def long_lived(self, call: Call_contra) -> AbstractContextManager[None]: ...

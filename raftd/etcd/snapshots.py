@@ -12,11 +12,11 @@ from raftd.etcd.call import Call
 from raftd.etcd.messages import Message, pb
 from raftd.etcd.status import Failure, Grpc, Status
 
-PATIENCE = 60.0
+WRITE_TIMEOUT = 60.0
 """Seconds after which a client that reads nothing is aborted, because it blocks other snapshots."""
 _PIECE_BYTES = 128 << 10
 _NOT_READ = Status(
-    Grpc.UNAVAILABLE, f"raftd: snapshot aborted: the client read nothing for {PATIENCE:g} s"
+    Grpc.UNAVAILABLE, f"raftd: snapshot aborted: the client read nothing for {WRITE_TIMEOUT:g} s"
 )
 
 
@@ -35,7 +35,7 @@ async def snapshot(call: Call, _: Message) -> None:
 async def _send(call: Call, file: int, revision: int) -> None:
     size = (await call.port.scheduler.in_thread(os.fstat, file)).st_size
     for start in range(0, size, _PIECE_BYTES):
-        with trio.move_on_after(PATIENCE) as waiting:
+        with trio.move_on_after(WRITE_TIMEOUT) as waiting:
             await call.room()
         if waiting.cancelled_caught:
             raise Failure(_NOT_READ)

@@ -18,7 +18,7 @@ from raftd.etcd.call import OUT_OF_MEMORY, Call
 from raftd.etcd.events import Events, Format
 from raftd.etcd.messages import ONEOF, Message, pb
 from raftd.etcd.status import Failure, Grpc, as_reason, status_of
-from raftd.scheduler.crowd import Signal
+from raftd.scheduler.wake_queue import Signal
 
 NO_WATCH = -1
 """The watch ID in a response that rejects a watch, or that reports the whole stream's progress."""
@@ -94,7 +94,7 @@ class _Stream:
             async with self._queue:
                 await self.call.room()
 
-    def tell(self, watch_id: int, revision: int | None = None, **fields: object) -> None:
+    def notify(self, watch_id: int, revision: int | None = None, **fields: object) -> None:
         header = self.call.port.header(revision)
         response = pb.WatchResponse(header=header, watch_id=watch_id, **fields)
         self.call.send_now(self.call.encode(response))
@@ -121,7 +121,7 @@ class _Stream:
             return
         self._next_id += not request.watch_id
         self._watchers[watcher.id] = watcher
-        self.tell(watcher.id, created=True)
+        self.notify(watcher.id, created=True)
         self.call.exchange.retain()
         self.call.port.scheduler.in_task(self.call.paced, watcher.run)
 
@@ -130,13 +130,13 @@ class _Stream:
             self._watchers.popitem()[1].cancel()
 
     def _refuse(self, reason: str) -> None:
-        self.tell(NO_WATCH, created=True, canceled=True, cancel_reason=reason)
+        self.notify(NO_WATCH, created=True, canceled=True, cancel_reason=reason)
 
     def cancel(self, watch_id: int, revision: int | None = None, **why: object) -> None:
         if (watcher := self._watchers.pop(watch_id, None)) is not None:
             watcher.cancel()
             self.call.exchange.hold(-watcher.size)
-            self.tell(watch_id, revision, canceled=True, **why)
+            self.notify(watch_id, revision, canceled=True, **why)
             self.reached(watcher, math.inf)
 
     async def report_progress(self) -> None:
@@ -158,7 +158,7 @@ class _Stream:
                 await self._has_reached.wait()
             watcher.position = max(watcher.position, revision)
         if self._watchers:
-            self.tell(NO_WATCH, revision)
+            self.notify(NO_WATCH, revision)
         self.barrier = math.inf
         while self.held_back:
             self.held_back.pop().set()
@@ -201,7 +201,7 @@ class _Watcher:
 
     def cancel(self) -> None:
         self.is_cancelled = True
-        self._stream.call.port.crowd.add(self._scope.cancel)
+        self._stream.call.port.wakeups.add(self._scope.cancel)
 
     async def run(self) -> None:
         try:
@@ -244,7 +244,7 @@ class _Watcher:
         stream = self._stream
         is_due = events.is_progress and self._notifies and stream.barrier == math.inf
         if is_due and stream.has_room and not self.is_cancelled:
-            stream.tell(self.id, max(self.position, events.revision))
+            stream.notify(self.id, max(self.position, events.revision))
         if not events.parts:
             self._move(events.revision)
             return
@@ -252,7 +252,7 @@ class _Watcher:
         await stream.call.turn(2 + events.size // _BYTES_OF_CALL)
         await stream.room()
         while events.revision > stream.barrier:
-            stream.held_back.append(lifted := Signal(stream.call.port.crowd))
+            stream.held_back.append(lifted := Signal(stream.call.port.wakeups))
             await lifted.wait()
             await stream.room()
         self._send(self._with_later(events))

@@ -84,7 +84,7 @@ class _Exchange(Protocol):
 
     @property
     def has_room(self) -> bool: ...
-    def tell(self, handler: Callable[[Any], object]) -> None: ...
+    def notify(self, handler: Callable[[Any], object]) -> None: ...
 
 
 class _Listener(Protocol):
@@ -108,9 +108,9 @@ class Connection:
         self.scheduler = listener.scheduler
         self.limits = listener.budget.limits
         self.poller = listener.budget.poller
-        self.news: dict[_Exchange, None] = {}
+        self.unread: dict[_Exchange, None] = {}
         """Exchanges with input that their handlers have not seen."""
-        self.cramped: dict[_Exchange, list[Callable[[], None]]] = {}
+        self.blocked: dict[_Exchange, list[Callable[[], None]]] = {}
         """For each exchange, the callbacks that are waiting for room in its response."""
         self.unsent = 0
         self._listener = listener
@@ -122,7 +122,7 @@ class Connection:
         self._output = memoryview(b"")
         self._opened = self.scheduler.now
         self._blocked_since: float | None = None
-        self._shakes_hands = client.is_encrypted
+        self._in_handshake = client.is_encrypted
         self._is_watched = False
         self._is_closed = False
 
@@ -159,7 +159,7 @@ class Connection:
         return self.unsent < UNSENT_BYTES and not self._memory.is_short
 
     @property
-    def patience(self) -> float:
+    def write_timeout(self) -> float:
         """Seconds for which the client may leave a response unread."""
         return self.limits.stream_write_timeout if self.has_room else self.limits.write_timeout
 
@@ -167,7 +167,7 @@ class Connection:
 
     def resume(self) -> None:
         """Schedule the next step: a turn for pending requests, or a read if there is room."""
-        if self.news:
+        if self.unread:
             self.poller.wait_turn(self)
         elif not self._may_read:
             self.pause()
@@ -194,7 +194,7 @@ class Connection:
         cost = 0
         try:
             cost = self._step()
-            while cost < _CALLS_PER_TURN and self._may_read and not self._shakes_hands:
+            while cost < _CALLS_PER_TURN and self._may_read and not self._in_handshake:
                 if self.poller.time.is_over():
                     break
                 cost += self._step() or 1
@@ -208,17 +208,17 @@ class Connection:
     def _step(self) -> int:
         """Read once, unless requests wait, and pass on what has arrived. Returns the cost."""
         cost = 0
-        if not self.news and self._may_read:
-            cost = self._shake_hands() if self._shakes_hands else self._read()
-        batch = list(islice(self.news, _CALLS_PER_TURN))
+        if not self.unread and self._may_read:
+            cost = self._handshake() if self._in_handshake else self._read()
+        batch = list(islice(self.unread, _CALLS_PER_TURN))
         for exchange in batch:
-            self.news.pop(exchange, None)
-            exchange.tell(self._listener.handler)
-            if self.news and self.poller.time.is_over():
+            self.unread.pop(exchange, None)
+            exchange.notify(self._listener.handler)
+            if self.unread and self.poller.time.is_over():
                 break
         return max(cost, len(batch))
 
-    def _shake_hands(self) -> int:
+    def _handshake(self) -> int:
         assert isinstance(self._socket, ssl.SSLSocket)
         try:
             self._socket.do_handshake()
@@ -229,7 +229,7 @@ class Connection:
             self._listener.refused(self.client, error)
             self.close()
         else:
-            self._shakes_hands = False
+            self._in_handshake = False
             if certificate := self._socket.getpeercert(binary_form=True):
                 self.client = msgspec.structs.replace(
                     self.client, name=name, certificate=certificate
@@ -268,9 +268,9 @@ class Connection:
             self.scheduler.in_task(self._flush_when_writable)
         except Exception as error:
             self._fail(error)
-        if self.cramped:
-            for exchange in [each for each in self.cramped if each.has_room]:
-                for resume in self.cramped.pop(exchange, ()):
+        if self.blocked:
+            for exchange in [each for each in self.blocked if each.has_room]:
+                for resume in self.blocked.pop(exchange, ()):
                     resume()
         self.resume()
 
@@ -297,11 +297,11 @@ class Connection:
         if self._session is None:
             if now - self._opened > self.limits.message_timeout:
                 self.close()
-        elif self._blocked_since is not None and now - self._blocked_since > self.patience:
+        elif self._blocked_since is not None and now - self._blocked_since > self.write_timeout:
             self.close()
         else:
             self._session.check(now)
-            if self.news or self.cramped:
+            if self.unread or self.blocked:
                 self.flush_soon()
         return not self._is_closed
 
@@ -330,5 +330,5 @@ class Connection:
         session, self._session = self._session, None
         if session is not None:
             session.close()
-        self.news.clear()
+        self.unread.clear()
         self._listener.forget(self)

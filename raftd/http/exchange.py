@@ -11,7 +11,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 
-from raftd.api.base.limits import LITTLE
+from raftd.api.base.limits import LOW_MEMORY_BYTES
 from raftd.http.connection import Connection
 from raftd.http.output import Pieces
 
@@ -85,10 +85,10 @@ class Exchange(ABC):
         self.waiting_since = None
         self.hold(-size)
 
-    def tell_again(self) -> None:
+    def notify_later(self) -> None:
         """Call `on_input` in one of the connection's next turns."""
         if not self.is_gone:
-            self.connection.news[self] = None
+            self.connection.unread[self] = None
             self.connection.resume()
 
     def hold(self, size: int) -> bool:
@@ -162,13 +162,13 @@ class Exchange(ABC):
     def has_room(self) -> bool:
         if self.is_gone or self.unsent >= ROOM_BYTES:
             return False
-        return self.connection.unsent < LITTLE or self.connection.has_room
+        return self.connection.unsent < LOW_MEMORY_BYTES or self.connection.has_room
 
     def when_room(self, resume: Callable[[], None]) -> None:
         if self.is_gone:
             resume()
         else:
-            self.connection.cramped.setdefault(self, []).append(resume)
+            self.connection.blocked.setdefault(self, []).append(resume)
 
     def reserve(self, size: int) -> bool:
         """Count bytes as unsent. Return False if they do not fit, or if the exchange is gone.
@@ -205,18 +205,18 @@ class Exchange(ABC):
             return
         limit = self.connection.limits.message_bytes
         if len(self.body) + len(data) > limit:
-            self._give_up(413, f"the request exceeds {limit} bytes")
+            self._fail(413, f"the request exceeds {limit} bytes")
         elif self.hold(len(data)):
             self.body += data
-            self.connection.news[self] = None
+            self.connection.unread[self] = None
         else:
-            self._give_up(503, NO_MEMORY)
+            self._fail(503, NO_MEMORY)
 
     def sent(self, size: int) -> None:
         self.unsent -= size
         self.connection.queue(-size)
 
-    def tell(self, handler: Callable[[Exchange], object]) -> None:
+    def notify(self, handler: Callable[[Exchange], object]) -> None:
         """Call `handler` the first time, and `on_input` for any later input."""
         if self.is_gone:
             return
@@ -229,12 +229,12 @@ class Exchange(ABC):
     def check(self, now: float) -> None:
         limit = self.connection.limits.message_timeout
         if self.waiting_since is not None and now - self.waiting_since > limit:
-            self._give_up(408, f"timed out after {limit:g} s waiting for the rest of the request")
+            self._fail(408, f"timed out after {limit:g} s waiting for the rest of the request")
 
-    def _give_up(self, status: int, text: str) -> None:
+    def _fail(self, status: int, text: str) -> None:
         self.problem = status, text
         self.consume(len(self.body))
-        self.connection.news[self] = None
+        self.connection.unread[self] = None
 
     def close(self) -> None:
         self.is_gone = True
@@ -243,6 +243,6 @@ class Exchange(ABC):
         on_close, self.on_close, self.on_input = self.on_close, None, None
         if on_close is not None:
             on_close()
-        for resume in self.connection.cramped.pop(self, ()):
+        for resume in self.connection.blocked.pop(self, ()):
             resume()
         self.release()

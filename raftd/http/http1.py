@@ -113,11 +113,11 @@ class Http1:
                     self._exchange.received(event.data)
                 else:
                     self._exchange.is_complete = True
-                    self._connection.news[self._exchange] = None
+                    self._connection.unread[self._exchange] = None
                     if self._exchange.is_gone:
                         self._connection.flush_soon()
         except h11.RemoteProtocolError as error:
-            self._break_off(error.error_status_hint, f"invalid HTTP/1.1 request: {error!s:.100}")
+            self._reject(error.error_status_hint, f"invalid HTTP/1.1 request: {error!s:.100}")
         if self._exchange is None and self._h11.trailing_data[0]:
             self._wait()
 
@@ -129,18 +129,18 @@ class Http1:
             len(name) + len(text) + 4 for name, text in request.headers
         )
         if size > MAX_HEADER_BYTES:
-            self._break_off(431, f"the request headers exceed {MAX_HEADER_BYTES} bytes")
+            self._reject(431, f"the request headers exceed {MAX_HEADER_BYTES} bytes")
             return
         if request.method == b"CONNECT":
-            self._break_off(501, "CONNECT is not supported: this server is not a proxy")
+            self._reject(501, "CONNECT is not supported: this server is not a proxy")
             return
         held = EXCHANGE_BYTES + size + 128 * len(headers)
         if not self._connection.take(held):
-            self._break_off(503, NO_MEMORY)
+            self._reject(503, NO_MEMORY)
             return
         self._exchange = _Exchange(self._connection, request.method, request.target, headers, held)
         self._exchange.session = self
-        self._connection.news[self._exchange] = None
+        self._connection.unread[self._exchange] = None
         if self._h11.they_are_waiting_for_100_continue:
             self.send(h11.InformationalResponse(status_code=100, headers=[], reason="Continue"))
 
@@ -178,11 +178,11 @@ class Http1:
     def check(self, now: float) -> None:
         limit = self._connection.limits.message_timeout
         if self._waiting_since is not None and now - self._waiting_since > limit:
-            self._break_off(408, f"timed out after {limit:g} s waiting for the rest of the request")
+            self._reject(408, f"timed out after {limit:g} s waiting for the rest of the request")
         elif self._exchange is not None:
             self._exchange.check(now)
 
-    def _break_off(self, status: int, text: str) -> None:
+    def _reject(self, status: int, text: str) -> None:
         if self._h11.our_state in {h11.IDLE, h11.SEND_RESPONSE}:
             body = f"{text}\n".encode()
             length = (b"content-length", b"%d" % len(body))

@@ -86,7 +86,7 @@ class Http2:
         method, path = headers.get(b":method", b""), headers.get(b":path", b"")
         stream = self.streams[stream_id] = Stream(self.connection, method, path, headers, held)
         stream.session, stream.id = self, stream_id
-        self.connection.news[stream] = None
+        self.connection.unread[stream] = None
         return stream
 
     def answered(self, stream: Stream) -> None:
@@ -138,14 +138,14 @@ class Http2:
 
     def check(self, now: float) -> None:
         """Enforce the time limits. An unread stream is tolerated while the others have room."""
-        patience = math.inf if self.connection.has_room else self.connection.patience
+        write_timeout = math.inf if self.connection.has_room else self.connection.write_timeout
         for stream in self.streams.values():
             stream.check(now)
             if not (stream.output or stream.is_gone):
                 continue
             if stream.stalled_since is None:
                 stream.stalled_since = now
-            elif now - stream.stalled_since > patience:
+            elif now - stream.stalled_since > write_timeout:
                 # gRPC clients reconnect and resume after this, but not after a stream reset.
                 self.connection.close()
                 return
@@ -200,7 +200,7 @@ def _on_frame(_: int, address: int, session: Http2) -> int:
             return 0
     if frame.flags & nghttp2.FLAG_END_STREAM:
         stream.is_complete = True
-        session.connection.news[stream] = None
+        session.connection.unread[stream] = None
         session.owed.pop(stream, None)
     elif stream.uncredited:
         session.owed[stream] = None

@@ -34,7 +34,7 @@ from raftd.wire.address import Address
 
 log = logging.getLogger("raftd.http")
 
-_ACCEPTED_AT_ONCE = 16
+_ACCEPT_BATCH = 16
 _RETRY_INTERVAL = 0.05
 _WARNING_INTERVAL = 60.0
 _TCP_NOTSENT_LOWAT = 25
@@ -64,7 +64,7 @@ class Listener:
         self.budget: Budget[Connection] = Budget(scheduler, limits)
         self._http2 = http2
         self._tls: Callable[[], ClientTls] | None = None
-        self._strangers: dict[Connection, None] = {}
+        self._anonymous: dict[Connection, None] = {}
         """Connections that have not yet completed the handshake and sent data, oldest first."""
         self._silent_until: dict[str, float] = {}
 
@@ -122,7 +122,7 @@ class Listener:
             while True:
                 await trio.lowlevel.wait_readable(sock)
                 try:
-                    for _ in TimeSlice().steps(_ACCEPTED_AT_ONCE):
+                    for _ in TimeSlice().steps(_ACCEPT_BATCH):
                         accepted, remote = sock.accept()
                         local = accepted.getsockname()
                         hosts = [each[0].removeprefix("::ffff:") for each in (remote, local)]
@@ -135,15 +135,15 @@ class Listener:
 
     def add(self, sock: socket.socket, client: Client) -> None:
         sock.setblocking(False)
-        if self.budget.is_full and self._strangers:
-            ((most, _),) = Counter(each.owner for each in self._strangers).most_common(1)
-            self._replace(next(each for each in self._strangers if each.owner == most))
+        if self.budget.is_full and self._anonymous:
+            ((most, _),) = Counter(each.owner for each in self._anonymous).most_common(1)
+            self._replace(next(each for each in self._anonymous if each.owner == most))
         if client.is_encrypted:
             context = self.tls.context(ssl.PROTOCOL_TLS_SERVER)
             context.set_alpn_protocols(["h2", "http/1.1"] if self._http2 else ["http/1.1"])
             sock = context.wrap_socket(sock, server_side=True, do_handshake_on_connect=False)
         connection = Connection(self, sock, client)
-        self._strangers[connection] = None
+        self._anonymous[connection] = None
         self.budget.add(connection)
         self.budget.poller.check_regularly(connection)
         connection.resume()
@@ -168,7 +168,7 @@ class Listener:
         connection.close()
 
     def forget(self, connection: Connection) -> None:
-        self._strangers.pop(connection, None)
+        self._anonymous.pop(connection, None)
         self.budget.discard(connection)
 
     def refused(self, client: Client, error: OSError) -> None:

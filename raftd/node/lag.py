@@ -81,14 +81,14 @@ class Lag:
                 await trio.sleep(self._interval)  # the next check may count a whole interval
             else:
                 await self._scheduler.within(self._interval)
-            self._look()
-            self._look_at_commits()
+            self._poll()
+            self._check_commits()
             if self.seconds:
                 self._still_behind.unpark_all()
             if self.is_stuck:
                 self._got_stuck.unpark_all()
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         state, health = self._state, self._health
         if health.problem is not None or health.wrong_state is not None:
             self.seconds += self._interval
@@ -98,7 +98,7 @@ class Lag:
         elif state.leader is not None or self._applier.applied_index < self._others_applied:
             self.seconds += self._interval
 
-    def _look_at_commits(self) -> None:
+    def _check_commits(self) -> None:
         state = self._state
         if state.commit_index != self._blocked_at:
             self._blocked_s = 0.0

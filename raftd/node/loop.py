@@ -87,7 +87,7 @@ class Loop:
         """Take the algorithm's pending update and carry it out."""
         update = self._raft.take_update(details=log.isEnabledFor(logging.DEBUG))
         if update.notes:
-            self._tell(update.notes)
+            self._log_notes(update.notes)
         for outgoing in update.messages:
             self._exchange.send(outgoing)
         if update.snapshot_to_install is not None:
@@ -111,7 +111,7 @@ class Loop:
         if update.deadline < self._timer_at:
             self._wake_at(update.deadline)
         self._contacts.update()
-        self._tell_changes()
+        self._notify_changes()
 
     def _saved(self, update: Update) -> None:
         """Report that the update is durable, and send the messages that had to wait for that."""
@@ -140,7 +140,7 @@ class Loop:
         else:
             self._wake_at(self._deadline)
 
-    def _tell_changes(self) -> None:
+    def _notify_changes(self) -> None:
         """Notify the components and tasks that wait for a change of role or for progress."""
         state = self._state
         if state.contradiction is not None:
@@ -166,7 +166,7 @@ class Loop:
         self._view = view
         self._core.progressed.unpark_all()
 
-    def _tell(self, notes: Sequence[Note]) -> None:
+    def _log_notes(self, notes: Sequence[Note]) -> None:
         for note in notes:
             level = _LEVELS[note.level]
             if log.isEnabledFor(level):

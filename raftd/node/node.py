@@ -93,7 +93,7 @@ class Node:
         network: Network,
         settings: NodeSettings,
         *,
-        dice: random.Random,
+        rng: random.Random,
         addresses: Mapping[str, str] | None = None,
         wall_clock: Callable[[], float] = time.time,
         state_trace: Sink | None = None,
@@ -108,7 +108,7 @@ class Node:
         self.name = disk.identity.name
         self._network = network
         clock = Clock(wall_clock)
-        raft = _algorithm(scheduler, disk, machine, settings, dice, clock.now, state_trace)
+        raft = _algorithm(scheduler, disk, machine, settings, rng, clock.now, state_trace)
         stall_limit = settings.raft.election_timeout[1]
         self.core = core = Core(
             raft,
@@ -365,7 +365,7 @@ def _algorithm(
     disk: Disk,
     machine: StateMachine,
     settings: NodeSettings,
-    dice: random.Random,
+    rng: random.Random,
     wall_clock: Callable[[], float],
     state_trace: Sink | None,
 ) -> Algorithm:
@@ -379,7 +379,7 @@ def _algorithm(
         disk.identity.name,
         disk.recovered,
         settings.raft,
-        dice,
+        rng,
         encode,
         now=trio.current_time(),
         commit_index=machine.last_applied,

@@ -35,7 +35,7 @@ def open_data(
     disk = open_disk(last_applied=last_applied)
     locked.callback(disk.close, clean=False)
     for note in disk.notes:
-        log.log(logging.INFO if disk.identity.life == 1 else logging.WARNING, "%s", note)
+        log.log(logging.INFO if disk.identity.starts == 1 else logging.WARNING, "%s", note)
     (machine,) = machines
     if disk.snapshot_file and machine.last_applied < disk.snapshot.last_included_index:
         restoring.restore(machine, disk.snapshot_file, disk.snapshot.last_included_index)

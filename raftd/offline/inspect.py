@@ -109,12 +109,12 @@ def _identity_rows(found: Survey) -> list[tuple[str, str]]:
     if found.document is not None:
         identity = found.document.identity
         closed = found.document.closed
-        end = "not stopped cleanly" if identity.life else "never started"
+        end = "not stopped cleanly" if identity.starts else "never started"
         if closed is not None:
             end = f"stopped cleanly at entry {closed.last_index}"
         pairs += [
             ("Node", f"{identity.name}, {end}"),
-            ("Starts", str(identity.life)),
+            ("Starts", str(identity.starts)),
             ("Cluster", identity.cluster_id.hex()),
         ]
     if found.hard_state is not None:

@@ -213,7 +213,7 @@ def _recover(stopped: Stopped, loaded: DirectoryContents, plan: Plan) -> dict[st
 
     def write(path: Path) -> None:
         _write_state(stopped, loaded, path)
-        database.begin_at(path, first_index, leases.begin_anew)
+        database.begin_at(path, first_index, leases.reset_all)
         print_clients(path)
         if keyring is not None:
             store.save(keyring)

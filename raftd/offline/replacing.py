@@ -11,7 +11,7 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
-from raftd.storage.document import remove_if_there
+from raftd.storage.document import remove_if_exists
 from raftd.storage.errors import storage_errors
 from raftd.storage.files import Files
 
@@ -46,5 +46,5 @@ def replace_content(files: Files, path: Path, old: Path) -> None:
                 files.fsync_dir(new)
                 files.fsync_dir(path)
     with suppress(OSError):  # the leftover directory is harmless
-        remove_if_there(files, new / "lock")
+        remove_if_exists(files, new / "lock")
         files.rmdir(new)

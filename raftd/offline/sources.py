@@ -70,7 +70,7 @@ class BackupSource:
 
     def write_state(self, first_index: int, path: Path) -> None:
         self.copy_state(path, "restoring")
-        database.begin_at(path, first_index, leases.begin_anew)
+        database.begin_at(path, first_index, leases.reset_all)
         print_clients(path)
 
     def copy_state(self, path: Path, activity: str) -> None:

@@ -22,7 +22,7 @@ from raftd.storage.directory import Directory, Identity, NodeDocument, new_node_
 from raftd.storage.errors import DirectoryMismatch, storage_errors
 from raftd.storage.files import Files
 from raftd.storage.hard_state import HardStateFile
-from raftd.storage.opening import DirectoryContents, look
+from raftd.storage.opening import DirectoryContents, read_contents
 from raftd.storage.snapshots import Snapshots
 from raftd.storage.wal import Wal
 
@@ -65,7 +65,7 @@ class Stopped:
                 )
             last_applied = None if any_end else lambda: self._last_applied(self.path)
             _check_format(self.path / "state" / "kv.db")
-            found = look(files, directory, document, last_applied)
+            found = read_contents(files, directory, document, last_applied)
             if found.snapshot_file is not None:
                 _check_format(found.snapshot_file)
             return found

@@ -79,7 +79,7 @@ def _max_in_flight(state: State, progress: Progress) -> int:
     """Return how many requests may be in flight. A few small entries get a higher limit, so that
     they do not wait for the round trip of earlier ones."""
     settings, log, saved = state.settings, state.log, progress.match_index
-    is_few = state.has_shortcuts and log.last_index - saved <= overlap.FEW
+    is_few = state.has_shortcuts and log.last_index - saved <= overlap.SMALL_BATCH
     if is_few and log.bytes_above(saved) <= settings.max_append_bytes >> progress.halvings:
         return settings.max_in_flight + overlap.MAX_ROUNDS
     return settings.max_in_flight
@@ -112,7 +112,7 @@ def send_heartbeats(state: State, now: float) -> None:
 
 def send_heartbeat(state: State, now: float, peer: str, progress: Progress) -> None:
     prev_log_index = progress.match_index
-    progress.told_commit = min(state.commit_index, prev_log_index)
+    progress.sent_commit = min(state.commit_index, prev_log_index)
     prev_log_term = state.log.term(prev_log_index)
     if prev_log_term is None:
         prev_log_index = prev_log_term = 0
@@ -143,7 +143,7 @@ def _send(
             progress.sure_id = request.request_id
         progress.next_index = entries[-1].index + 1
         progress.entries_sent = now
-        progress.told_commit = min(state.commit_index, entries[-1].index)
+        progress.sent_commit = min(state.commit_index, entries[-1].index)
         state.detail(
             "sends %s entries %d to %d after %d of term %d",
             peer,

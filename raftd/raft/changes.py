@@ -136,7 +136,7 @@ def target(members: Configuration, change: Change, index: int) -> Configuration:
         case DemoteMember():
             _demote(draft, members, change)
         case RemoveMember():
-            _demand(members, change.name)
+            _require_member(members, change.name)
             draft.drop(change.name)
         case ReplaceMember():
             _replace(draft, members, change, index)
@@ -156,15 +156,15 @@ def target(members: Configuration, change: Change, index: int) -> Configuration:
 
 
 def _add(draft: _Draft, members: Configuration, change: AddMember, index: int) -> None:
-    _demand_new(members, change.name)
-    _demand_free(members, None, change.address)
+    _require_new(members, change.name)
+    _require_free(members, None, change.address)
     draft.admit(change.name, change.address, index, change.token)
     if change.voter:
         draft.promotions[change.name] = ""
 
 
 def _promote(draft: _Draft, members: Configuration, change: PromoteMember) -> None:
-    _demand(members, change.name)
+    _require_member(members, change.name)
     if change.name in members.voters:
         raise NothingToDo(f"{change.name} is already a voter")
     keys = members.keys.get(change.name)
@@ -176,7 +176,7 @@ def _promote(draft: _Draft, members: Configuration, change: PromoteMember) -> No
 
 
 def _demote(draft: _Draft, members: Configuration, change: DemoteMember) -> None:
-    _demand(members, change.name)
+    _require_member(members, change.name)
     if change.name not in members.voters and change.name not in members.promotions:
         raise NothingToDo(f"{change.name} is already a learner")
     draft.promotions.pop(change.name, None)
@@ -185,15 +185,15 @@ def _demote(draft: _Draft, members: Configuration, change: DemoteMember) -> None
 
 
 def _set_address(draft: _Draft, members: Configuration, change: SetAddress) -> None:
-    _demand(members, change.name)
-    _demand_free(members, change.name, change.address)
+    _require_member(members, change.name)
+    _require_free(members, change.name, change.address)
     if members.addresses.get(change.name) == change.address:
         raise NothingToDo(f"{change.name} already has that address")
     draft.addresses[change.name] = change.address
 
 
 def _replace(draft: _Draft, members: Configuration, change: ReplaceMember, index: int) -> None:
-    _demand(members, change.name)
+    _require_member(members, change.name)
     if change.by == change.name:
         raise ChangeRefused(
             f"a member cannot replace itself: remove {change.name}, then add it again, or give the"
@@ -201,8 +201,8 @@ def _replace(draft: _Draft, members: Configuration, change: ReplaceMember, index
         )
     if change.name in members.promotions.values():
         raise ChangeRefused(f"{change.name} is already being replaced")
-    _demand_new(members, change.by)
-    _demand_free(members, change.name, change.address)
+    _require_new(members, change.by)
+    _require_free(members, change.name, change.address)
     draft.admit(change.by, change.address, index, change.token)
     if change.name in members.voters:
         draft.promotions[change.by] = change.name
@@ -252,19 +252,19 @@ def _only(mapping: Mapping[str, T], names: Collection[str]) -> dict[str, T]:
     return {name: value for name, value in mapping.items() if name in names}
 
 
-def _demand(members: Configuration, name: str) -> None:
+def _require_member(members: Configuration, name: str) -> None:
     if name not in members.members:
         raise ChangeRefused(no_member(name))
 
 
-def _demand_new(members: Configuration, name: str) -> None:
+def _require_new(members: Configuration, name: str) -> None:
     if name in members.members:
         raise ChangeRefused(
             f"{name} is already a member; if its data is lost, first remove it, then add it again"
         )
 
 
-def _demand_free(members: Configuration, name: str | None, address: str) -> None:
+def _require_free(members: Configuration, name: str | None, address: str) -> None:
     for other in members.members:
         if other != name and members.addresses.get(other) == address:
             raise ChangeRefused(f"{address} is the address of {other}")

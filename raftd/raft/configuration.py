@@ -13,7 +13,7 @@ import msgspec
 
 AUTHORITY = b""
 """Stands in for a certificate: any that the cluster's CA has issued for this member."""
-TOKEN_LIFE_MS = 3_600_000
+TOKEN_TTL_MS = 3_600_000
 
 
 class Token(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -25,7 +25,7 @@ class Token(msgspec.Struct, frozen=True, omit_defaults=True):
     used_from: str = ""
 
     def is_valid(self, now_ms: int) -> bool:
-        return abs(now_ms - self.made_ms) < TOKEN_LIFE_MS
+        return abs(now_ms - self.made_ms) < TOKEN_TTL_MS
 
 
 class MemberKeys(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -22,7 +22,7 @@ from raftd.raft.state import State
 from raftd.raft.view import View
 
 
-def under_way(state: View) -> str | None:
+def why_busy(state: View) -> str | None:
     """Return why the leader cannot start a change now, or None if it can."""
     if state.commit_index < state.term_start_index:
         # Otherwise two leaders could each start a change from a configuration that the other has
@@ -35,9 +35,9 @@ def under_way(state: View) -> str | None:
 
 
 def begin(state: State, now: float, change: Change) -> int:
-    """Append the first entry of `change` and return its index. Only possible if `under_way` returns
+    """Append the first entry of `change` and return its index. Only possible if `why_busy` returns
     None. Raises ChangeRefused."""
-    assert under_way(state) is None
+    assert why_busy(state) is None
     members = state.configuration
     new = changes.target(members, change, state.log.last_index + 1)
     return _adopt(state, now, changes.first_step(members, new))

@@ -50,10 +50,10 @@ class Progress:
         "reported_id",
         "round_end",
         "round_started",
+        "sent_commit",
         "snapshot_index",
         "snapshot_offset",
         "sure_id",
-        "told_commit",
     )
 
     def __init__(self, next_index: int, now: float) -> None:
@@ -83,7 +83,7 @@ class Progress:
         """The `required_id` of that round."""
         self.hurried_until = float("-inf")
         """Until this time, the follower's clients are waiting, so nothing is delayed for it."""
-        self.told_commit = 0
+        self.sent_commit = 0
         """The commit index that the follower learns from the latest request."""
         self.awaited = 0
         """The last entry that it has forwarded, and wants to see committed by a promise."""

@@ -154,7 +154,7 @@ class Raft:
         """
         self._now = now
         state = self._leading("is transferring leadership")
-        if (reason := membership.under_way(state)) is not None:
+        if (reason := membership.why_busy(state)) is not None:
             raise Busy(f"{reason}: one change at a time")
         return membership.begin(state, now, change), state.current_term
 
@@ -374,7 +374,7 @@ class Raft:
         if state.reads:
             read_index.confirm(state)
             read_index.send_round(state, now)
-        commit_notice.tell_followers(state, now)
+        commit_notice.notify_followers(state, now)
 
     def _leading(self, transfer_note: str | None) -> State:
         state = self.state

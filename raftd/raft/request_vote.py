@@ -49,32 +49,32 @@ def handle_request(state: State, now: float, sender: str, request: RequestVoteRe
         state.voted_for = sender
         state.reset_election_deadline(now)
     elif granted:
-        _give_way(state, now, sender, request)
+        _yield_to_rival(state, now, sender, request)
     elif state.is_reluctant and not _is_up_to_date(state, request):
-        _stand_in(state, now)
+        _campaign_as_fallback(state, now)
     _answer(state, sender, request, granted=granted)
 
 
-def _give_way(state: State, now: float, rival: str, request: RequestVoteRequest) -> None:
+def _yield_to_rival(state: State, now: float, rival: str, request: RequestVoteRequest) -> None:
     """Yield to a rival, because two servers that pass their pre-votes together split the vote.
 
     A follower that has granted a pre-vote waits a moment. Of two pre-candidates, the one that ranks
     second by log and name stops. The rival may be unable to win, so this never refuses a vote, and
     happens only once in a term."""
-    if state.gave_way_in == state.current_term:
+    if state.yielded_term == state.current_term:
         return
     has_longer_log = request.last_log_index != state.log.last_index
     moment_ends = now + state.settings.heartbeat_interval
     if state.role is Role.PRE_CANDIDATE and (has_longer_log or rival < state.name):
         state.detail("lets %s go first in term %d", rival, request.term)
         state.role, state.votes = Role.FOLLOWER, {}
-        state.gave_way_in = state.current_term
+        state.yielded_term = state.current_term
     elif state.role is Role.FOLLOWER and state.election_deadline < moment_ends:
         state.election_deadline = moment_ends
-        state.gave_way_in = state.current_term
+        state.yielded_term = state.current_term
 
 
-def _stand_in(state: State, now: float) -> None:
+def _campaign_as_fallback(state: State, now: float) -> None:
     """Make a reluctant server campaign as soon as the timers of all willing voters have expired.
     It has refused a candidate whose log is shorter, so it may be needed."""
     all_ended = max(now, state.last_leader_contact + state.settings.election_timeout[1])

@@ -166,7 +166,7 @@ class State:
         """Term and index of the newest promise that this server has got: see promises.py."""
         # candidates
         self.votes: dict[str, bool] = {}
-        self.gave_way_in = -1
+        self.yielded_term = -1
         """The last term in which this server has let another one go first."""
         # leaders
         self.ranks: dict[str, int] = {}

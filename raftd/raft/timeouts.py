@@ -16,7 +16,7 @@ def next_deadline(state: State) -> float:
 
 def timed_out(state: State, now: float) -> None:
     if state.role is LEADER:
-        _lead_on(state, now)
+        _tick_leader(state, now)
     elif now >= state.election_deadline:
         if now < state.abstains_until:
             state.election_deadline = state.abstains_until
@@ -26,7 +26,7 @@ def timed_out(state: State, now: float) -> None:
             state.reset_election_deadline(now)
 
 
-def _lead_on(state: State, now: float) -> None:
+def _tick_leader(state: State, now: float) -> None:
     if now >= state.heartbeat_deadline:
         state.heartbeat_deadline = now + state.settings.heartbeat_interval
         for progress in state.progress.values():

@@ -102,7 +102,7 @@ class Scheduler:
         self._next: deque[Call] = deque()
         self._timers: list[tuple[float, int, Timer]] = []
         self._timer_count = 0
-        self._most_timers = CANCELLED_TIMERS
+        self._max_timers = CANCELLED_TIMERS
         self._flexible: list[tuple[float, int, Timer]] = []
         """The timers of `between`, by their earliest time. They are also in `_timers`."""
         self._earlier_timer = Alarm(self._next_time)
@@ -150,7 +150,7 @@ class Scheduler:
     def at(self, time: float, call: Call) -> Timer:
         timer = Timer(call)
         self._timer_count += 1
-        if len(self._timers) > self._most_timers:
+        if len(self._timers) > self._max_timers:
             self._drop_cancelled()
         heapq.heappush(self._timers, (time, self._timer_count, timer))
         if self._timers[0][2] is timer:
@@ -316,7 +316,7 @@ class Scheduler:
     def _drop_cancelled(self) -> None:
         self._timers = [each for each in self._timers if each[2].expire is not bool]
         heapq.heapify(self._timers)
-        self._most_timers = max(CANCELLED_TIMERS, 2 * len(self._timers))
+        self._max_timers = max(CANCELLED_TIMERS, 2 * len(self._timers))
 
     def _new_thread(self) -> Jobs:
         jobs: Jobs = queue.SimpleQueue()

@@ -16,11 +16,11 @@ INTERVAL = 0.05
 
 
 class Sweep:
-    """Calls `look(now)` periodically. It fails overdue calls, and returns whether any remain."""
+    """Calls `scan(now)` periodically. It fails overdue calls, and returns whether any remain."""
 
-    def __init__(self, scheduler: Scheduler, look: Callable[[float], bool]) -> None:
+    def __init__(self, scheduler: Scheduler, scan: Callable[[float], bool]) -> None:
         self._scheduler = scheduler
-        self._look = look
+        self._scan = scan
         self._is_due = False
 
     def watch(self) -> None:
@@ -31,5 +31,5 @@ class Sweep:
 
     def _sweep(self) -> None:
         self._is_due = False
-        if self._look(trio.current_time()):
+        if self._scan(trio.current_time()):
             self.watch()

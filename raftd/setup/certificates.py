@@ -58,7 +58,7 @@ def certificates(
     if authority.NAME in names:
         raise click.UsageError(f"the name {authority.NAME} is reserved for the CA; choose another")
     for name in names:
-        _demand_name(name)
+        _validate_name(name)
     if renew and revoke:
         raise click.UsageError("--revoke and --renew cannot be combined; revoke first, then renew")
     place = (directory or places.configuration_directory() / "tls").absolute()
@@ -76,12 +76,12 @@ def certificates(
                 click.echo(f"{place / name}.pem  exists; use --renew to replace it")
             else:
                 authority.issue(place, name, days)
-                _say_made(place, name, days)
-    _say_how_to_copy(place, names, is_used_here=directory is None)
+                _print_created(place, name, days)
+    _print_copy_commands(place, names, is_used_here=directory is None)
     click.echo(f"\nOnly `raftd certificates` needs {place}/ca.key and ca.issued: keep them safe.")
 
 
-def _demand_name(name: str) -> None:
+def _validate_name(name: str) -> None:
     """Raise click.UsageError unless `name` is valid for a node and for a certificate."""
     try:
         settings.name(name)
@@ -91,7 +91,7 @@ def _demand_name(name: str) -> None:
         raise click.UsageError(f"{name!r} cannot be used in a certificate; choose another name")
 
 
-def _say_how_to_copy(place: Path, names: tuple[str, ...], *, is_used_here: bool) -> None:
+def _print_copy_commands(place: Path, names: tuple[str, ...], *, is_used_here: bool) -> None:
     """Print a command for each node on another host. With `is_used_here`, the nodes of this host
     find their certificates in `place`."""
     urls = _addresses(place.parent)
@@ -126,7 +126,7 @@ def _authority(place: Path, *, make: bool) -> None:
     lost = [file for file in files if not file.exists()]
     if make and lost == files:
         authority.create(place)
-        _say_made(place, authority.NAME, AUTHORITY_DAYS)
+        _print_created(place, authority.NAME, AUTHORITY_DAYS)
         click.echo(
             "This is a new certificate authority. If the cluster has one already, delete these"
             "\nfiles, and run this command on the host that has its ca.key.\n"
@@ -148,5 +148,5 @@ def _revoke(place: Path, names: tuple[str, ...]) -> None:
     click.echo(f"\n  raftctl members revoke {place}/crl.pem")
 
 
-def _say_made(place: Path, name: str, days: int) -> None:
+def _print_created(place: Path, name: str, days: int) -> None:
     click.echo(f"{place / name}.pem  created, valid for {days} days")

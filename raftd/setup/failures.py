@@ -10,7 +10,7 @@ from raftd.config.credentials import CredentialsError
 from raftd.exit_status import ExitStatus
 from raftd.storage.errors import EXIT_STATUSES, StorageError, is_full
 
-_MISTAKES = (
+_USER_ERRORS = (
     FileExistsError,
     FileNotFoundError,
     IsADirectoryError,
@@ -33,6 +33,6 @@ def exit_statuses() -> Iterator[None]:
 
 
 def _status(error: OSError) -> ExitStatus:
-    if isinstance(error, _MISTAKES):
+    if isinstance(error, _USER_ERRORS):
         return ExitStatus.USAGE
     return ExitStatus.TRY_AGAIN if is_full(error) else ExitStatus.IO_FAILED

@@ -25,7 +25,7 @@ def found(members: dict[str, str], *, force: bool) -> dict[str, object]:
     node = LocalNode(name, url)
     document, keyring = node.read()
     if document is None:
-        node.demand_address(hosts.USE_FIRST_HOST)
+        node.require_address(hosts.USE_FIRST_HOST)
         if not force:
             example_node.refuse_another_name(members)
         if "members" in node.old and not node.old.get("own_keys") and not force:

@@ -147,7 +147,9 @@ def _write_files(
         say.warning(warning.partition(": ")[2])
     for line in hosts.unknown(members):
         say.warning(line)
-    _say_what_next(members, written, directory, _same_command(given, tls, trust_network, cluster))
+    _print_next_steps(
+        members, written, directory, _same_command(given, tls, trust_network, cluster)
+    )
 
 
 def _host(url: str) -> str:
@@ -167,7 +169,7 @@ def _same_command(given: tuple[str, ...], tls: bool, trusted: bool, cluster: str
     return " ".join(words)
 
 
-def _say_what_next(
+def _print_next_steps(
     members: dict[str, str], written: list[str], directory: Path | None, command: str
 ) -> None:
     count = len(members)

@@ -83,7 +83,7 @@ class LocalNode:
             settings["listen"] = settings["listen"].removeprefix("tls+")
         new_file.write(self.file, _toml(settings), force=True, check_data=False)
 
-    def demand_address(self, advice: str) -> None:
+    def require_address(self, advice: str) -> None:
         """Exit unless the node's address belongs to this host and its port is free."""
         url = self.config.advertise
         if "listen" not in self.old and not hosts.is_here(url):

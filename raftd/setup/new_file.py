@@ -130,7 +130,7 @@ def _write(file: Path, text: str, *, force: bool, check_data: bool) -> str:
     if old is not None and not force:
         raise NotWritten(f"{file} exists with different content; use --force to replace it")
     if check_data and not force:
-        _demand_no_data(file)
+        _require_no_data(file)
     try:
         file.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=file.parent, prefix=".init-") as directory:
@@ -174,7 +174,7 @@ def _data(file: Path) -> Path | None:
         return None  # it does not exist, or this user may not see it
 
 
-def _demand_no_data(file: Path) -> None:
+def _require_no_data(file: Path) -> None:
     if data := _data(file):
         raise NotWritten(
             f"{file.stem} has data in {data}; grow a single node with `raftd init --tokens`, or"

@@ -41,7 +41,7 @@ def join(invitation: Invitation) -> dict[str, object]:
     node = LocalNode(name, invitation.address)
     document, keyring = node.read()
     if document is None:
-        node.demand_address(_USE_RIGHT_HOST)
+        node.require_address(_USE_RIGHT_HOST)
         with node.keys() as store:
             key = store.keyring.key or store.keyring.next_key
             if key is None:
@@ -55,7 +55,7 @@ def join(invitation: Invitation) -> dict[str, object]:
         _refresh(node, keyring.roster, answer.roster)
     else:
         if single_node.began_without_address(document) and not single_node.has_address(node):
-            node.demand_address(_USE_RIGHT_HOST)
+            node.require_address(_USE_RIGHT_HOST)
         node.refuse_old_data()
     members = answer.roster.members
     if document is None or not node.old:

@@ -50,7 +50,7 @@ def grow(node: LocalNode, members: dict[str, str]) -> None:
         _validate(node, members)
         _start(node)
         current = _addresses(node)
-        _demand_subset(node, current, members)
+        _require_subset(node, current, members)
         if not _has_key(node):
             _wait(lambda: _status(node).get("reason"))
             _change(node, "ChangeMembers", node.name, members, action="set_address")
@@ -83,16 +83,16 @@ def _validate(node: LocalNode, members: dict[str, str]) -> None:
     if (has_address(node) or node.old.get("own_keys")) and not _has_key(node):
         node.refuse_old_data(USE_MEMBERS)
     try:
-        _demand_subset(node, _addresses(node), members)
+        _require_subset(node, _addresses(node), members)
         if _is_listening(node):
             return
     except NoDaemon:
         if keyring.roster is not None:
-            _demand_subset(node, keyring.roster.members.addresses, members)
-    node.demand_address(hosts.USE_FIRST_HOST)
+            _require_subset(node, keyring.roster.members.addresses, members)
+    node.require_address(hosts.USE_FIRST_HOST)
 
 
-def _demand_subset(node: LocalNode, current: Mapping[str, str], wanted: dict[str, str]) -> None:
+def _require_subset(node: LocalNode, current: Mapping[str, str], wanted: dict[str, str]) -> None:
     """Exit unless an earlier run of the same command could have left the `current` members."""
     if current == {node.name: ""}:
         return

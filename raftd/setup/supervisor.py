@@ -97,29 +97,29 @@ class _Supervisor:
             numbers.append(signal.SIGHUP)
         with trio.open_signal_receiver(*numbers) as signals:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._obey, signals)
-                nursery.start_soon(self._stop_when_told)
+                nursery.start_soon(self._handle_signals, signals)
+                nursery.start_soon(self._stop_on_request)
                 async with trio.open_nursery() as watchers:
                     for number, child in enumerate(self._children):
                         process = _Process(child, self._prefix(child.name, number))
                         self._processes.append(process)
-                        self._say(f"{child.name} started, pid {process.pid}: {child.about}")
+                        self._log(f"{child.name} started, pid {process.pid}: {child.about}")
                         watchers.start_soon(self._watch, process)
                 nursery.cancel_scope.cancel()
         if not self._stop.is_set():
-            self._say("all nodes have exited")
+            self._log("all nodes have exited")
             return 1
         return int(any(process.failed for process in self._processes))
 
-    async def _obey(self, signals: AsyncIterator[int]) -> None:
+    async def _handle_signals(self, signals: AsyncIterator[int]) -> None:
         async for number in signals:
             if self._stop.is_set():
                 self._kill_the_rest("is being killed")
                 continue
-            self._say(f"{signal.Signals(number).name}: stopping all nodes; repeat it to kill them")
+            self._log(f"{signal.Signals(number).name}: stopping all nodes; repeat it to kill them")
             self._stop.set()
 
-    async def _stop_when_told(self) -> None:
+    async def _stop_on_request(self) -> None:
         await self._stop.wait()
         for process in self._processes:
             if not process.ended.is_set():
@@ -134,7 +134,7 @@ class _Supervisor:
     def _kill_the_rest(self, why: str) -> None:
         for process in self._processes:
             if not process.ended.is_set():
-                self._say(f"{process.name} {why}")
+                self._log(f"{process.name} {why}")
                 process.failed = True
                 process.send(signal.SIGKILL)
 
@@ -145,7 +145,7 @@ class _Supervisor:
             nursery.cancel_scope.deadline = trio.current_time() + 1  # what is left in the pipe
         process.failed |= self._stop.is_set() and status not in {0, -signal.SIGTERM}
         process.ended.set()
-        self._say(f"{process.name} {_ending(status)}")
+        self._log(f"{process.name} {_describe_exit(status)}")
 
     async def _relay(self, process: _Process) -> None:
         rest = b""
@@ -163,7 +163,7 @@ class _Supervisor:
         text = f"{name:{self._width}} |"
         return text if number is None else click.style(text, fg=_COLOURS[number % len(_COLOURS)])
 
-    def _say(self, message: str) -> None:
+    def _log(self, message: str) -> None:
         self._write(click.style(self._prefix("cluster", None), bold=True), message)
 
     def _write(self, prefix: str, line: str) -> None:
@@ -177,7 +177,7 @@ class _Supervisor:
             self._stop.set()
 
 
-def _ending(status: int) -> str:
+def _describe_exit(status: int) -> str:
     if status == 0:
         return "stopped"
     if status < 0:

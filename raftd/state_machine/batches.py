@@ -70,8 +70,8 @@ class Batches:
 
     def _add(self, batch: Sequence[Committed], context: MakeContext | None) -> list[bytes]:
         with self.lock:
-            is_much = self._work > MAX_WORK or self.logged_bytes - self._bytes_before > MAX_BYTES
-            if is_much or not self._connection.in_transaction:
+            is_large = self._work > MAX_WORK or self.logged_bytes - self._bytes_before > MAX_BYTES
+            if is_large or not self._connection.in_transaction:
                 self.flush()
                 self._cursor.execute("BEGIN IMMEDIATE")
                 self._work, self._bytes_before = 0.0, self.logged_bytes

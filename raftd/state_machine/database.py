@@ -23,14 +23,14 @@ import sqlite3
 from collections.abc import Callable
 from pathlib import Path
 
-from raftd.open_files import patiently
+from raftd.open_files import with_retries
 from raftd.state_machine import features, formats
 from raftd.state_machine.errors import (
     CorruptState,
     OSErrors,
+    discard,
     faults_are_damage,
     files,
-    give_up,
     in_words,
     remove,
     sync,
@@ -43,7 +43,7 @@ PAGE_BYTES = 2048
 """A put writes whole pages to the write-ahead log. Smaller ones make large values slower."""
 _WAL_LIMIT = 64 << 20
 _CACHE_KIB = 8 << 10
-_PATIENCE = 0.1
+_BUSY_TIMEOUT = 0.1
 """Seconds to wait for another process's lock. It is short because the event loop may block here."""
 
 # Python's sqlite3 looks for an adapter for each value that is bytes. If there is none, it makes an
@@ -131,7 +131,7 @@ def format_of(path: Path, tables: Tables) -> int | None:
     if not all(file.is_file() for file in files(path) if file == path or file.exists()):
         return None
     try:
-        reader = connect(path, mode="ro", immutable=not has_log(path), patience=_PATIENCE)
+        reader = connect(path, mode="ro", immutable=not has_log(path), patience=_BUSY_TIMEOUT)
         with contextlib.closing(reader):
             return formats.identify(reader, path, tables)
     except (sqlite3.Error, CorruptState):
@@ -148,7 +148,7 @@ def checkpoint(path: Path) -> None:
     """
     with (
         contextlib.closing(connect(path, patience=0, durable=True)) as connection,
-        contextlib.closing(connect(path, mode="ro", patience=_PATIENCE)) as reader,
+        contextlib.closing(connect(path, mode="ro", patience=_BUSY_TIMEOUT)) as reader,
         Transaction(reader, "DEFERRED"),
     ):
         position(reader)  # the transaction begins with the first read
@@ -209,7 +209,7 @@ class Syncing:
         self._handles: list[int] = []
         try:
             for each in (path, path.with_name(path.name + "-wal")):
-                self._handles.append(patiently(os.open, each, os.O_RDONLY | os.O_CLOEXEC))
+                self._handles.append(with_retries(os.open, each, os.O_RDONLY | os.O_CLOEXEC))
         except OSError as error:
             self.close()
             raise in_words(error, path) from error
@@ -220,7 +220,7 @@ class Syncing:
             for handle in reversed(self._handles):
                 os.fsync(handle)
         except OSError as error:
-            raise give_up(self._path, "cannot sync the state", errno.EIO) from error
+            raise discard(self._path, "cannot sync the state", errno.EIO) from error
 
     def close(self) -> None:
         while self._handles:
@@ -255,7 +255,7 @@ class Transaction:
 
 def _open_existing(path: Path, tables: Tables, durable: bool) -> sqlite3.Connection:
     with faults_are_damage():
-        connection = connect(path, patience=_PATIENCE, durable=durable)
+        connection = connect(path, patience=_BUSY_TIMEOUT, durable=durable)
         try:
             # Copy the contents of the write-ahead log into the file.
             _pragma(connection, "wal_checkpoint(TRUNCATE)")
@@ -283,7 +283,7 @@ def check_ends(connection: sqlite3.Connection, path: Path, format_: int) -> None
 
 
 def _create(path: Path, tables: Tables, durable: bool) -> sqlite3.Connection:
-    connection = connect(path, mode="rwc", patience=_PATIENCE, durable=durable)
+    connection = connect(path, mode="rwc", patience=_BUSY_TIMEOUT, durable=durable)
     try:
         connection.execute(f"PRAGMA page_size = {PAGE_BYTES}")
         with Transaction(connection, "IMMEDIATE"):

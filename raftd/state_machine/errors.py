@@ -12,7 +12,7 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from raftd.open_files import OUT_OF_FILES, patiently
+from raftd.open_files import OUT_OF_FILES, with_retries
 from raftd.state_machine.state_machine import StateLost
 
 _NO_DAMAGE = {
@@ -65,14 +65,14 @@ def remove(path: Path) -> None:
 
 def sync(path: Path) -> None:
     """Sync a file, or the creations, renames and deletions in a directory."""
-    handle = patiently(os.open, path, os.O_RDONLY | os.O_CLOEXEC)
+    handle = with_retries(os.open, path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         os.fsync(handle)
     finally:
         os.close(handle)
 
 
-def give_up(path: Path, reason: str, number: int) -> StateLost:
+def discard(path: Path, reason: str, number: int) -> StateLost:
     """Delete the database at `path`, which must not be used again. Return the error to raise."""
     with contextlib.suppress(OSError):
         remove(path)
@@ -107,9 +107,9 @@ class OSErrors:
         if not isinstance(error, sqlite3.Error):
             return
         if _extended_code(error) in _SYNCING:
-            raise give_up(self._source, "cannot sync the state", errno.EIO) from error
+            raise discard(self._source, "cannot sync the state", errno.EIO) from error
         if _code(error) in _DAMAGE:
-            raise give_up(self._source, f"the state is corrupt ({error})", errno.EBADMSG) from error
+            raise discard(self._source, f"the state is corrupt ({error})", errno.EBADMSG) from error
         raise _explained(error, self._path) from error
 
 
@@ -120,7 +120,7 @@ def _explained(error: sqlite3.Error, path: Path) -> StateError:
         number = _why_not_written(path)
     elif code in _OPENING:
         number, path = _why_not_opened(path)
-    words = str(error) if number in {errno.EIO, errno.ECANCELED} else _words(number)
+    words = str(error) if number in {errno.EIO, errno.ECANCELED} else _error_text(number)
     return StateError(number, words, str(path))
 
 
@@ -171,10 +171,10 @@ def faults_are_damage() -> Iterator[None]:
 
 def in_words(error: OSError, path: Path) -> StateError:
     number = error.errno or errno.EIO
-    return StateError(number, _words(number), str(path))
+    return StateError(number, _error_text(number), str(path))
 
 
-def _words(number: int) -> str:
+def _error_text(number: int) -> str:
     special = {
         errno.ENOSPC: "disk full",
         errno.EDQUOT: "disk full (quota exceeded)",

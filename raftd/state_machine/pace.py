@@ -34,7 +34,7 @@ class _TooSlow(Exception):
 class Pace:
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
-        self._most = _ALL
+        self._limit = _ALL
         self.slow_index = 0
         """The index of an entry that takes too long even on its own."""
 
@@ -42,20 +42,20 @@ class Pace:
         """Apply entries like `apply_entries`, but apply none if they take too long."""
         if entries[0].index == self.slow_index:
             return []
-        entries = entries[: self._most]
+        entries = entries[: self._limit]
         began = thread_time()
         token = _deadline.set(began + LIMIT)
         try:
             results = apply_entries(self._machine, entries)
         except _TooSlow:
-            self._most = 1
+            self._limit = 1
             if len(entries) == 1:
                 self.slow_index = entries[0].index
             return []
         finally:
             _deadline.reset(token)
-        if len(entries) == self._most and thread_time() - began < LIMIT / 3:
-            self._most *= 2
+        if len(entries) == self._limit and thread_time() - began < LIMIT / 3:
+            self._limit *= 2
         return results
 
 

@@ -45,13 +45,13 @@ def committed(entry: Entry, feature_level: int) -> Committed:
 
 
 def apply_entries(machine: StateMachine, entries: Sequence[Entry]) -> list[bytes]:
-    """Apply the first entries, up to the next one that has to begin a step (`state_hash.together`),
+    """Apply the first entries, up to the next one that must begin a step (`state_hash.batch_size`),
     and return a result for each of them.
 
     If it raises Diverged or features.NotSupported, nothing was applied. It also raises the errors
     of `StateMachine.apply`.
     """
-    count = state_hash.together(entries)
+    count = state_hash.batch_size(entries)
     if count < len(entries):
         entries = entries[:count]
     context = state_hash.follow(state_hash.context_of(machine), entries)

@@ -16,7 +16,7 @@ from pathlib import Path
 from raftd.state_machine import answers, copies, database, formats
 from raftd.state_machine.batches import Batches
 from raftd.state_machine.content_hash import content_hash
-from raftd.state_machine.errors import CorruptState, OSErrors, StateError, give_up, remove
+from raftd.state_machine.errors import CorruptState, OSErrors, StateError, discard, remove
 from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.state_machine.readers import Readers, first_answers
 from raftd.state_machine.state_machine import Committed
@@ -28,9 +28,9 @@ CHECKPOINT_BYTES = 64 << 20
 """A checkpoint is due when SQLite's write-ahead log has this size. After a crash, the node may have
 to apply that much again."""
 _PASSES = 5
-_LITTLE_BYTES = 1 << 20
+_REMAINDER_BYTES = 1 << 20
 """The first phase of a checkpoint stops repeating when a pass leaves less than this uncopied."""
-_STEPS_BETWEEN_LOOKS = 20_000
+_PROGRESS_STEPS = 20_000
 """SQLite's steps (a few milliseconds) between two checks whether a long read should stop."""
 
 
@@ -195,16 +195,16 @@ class SqliteState:
             before = self._batches.logged_bytes
             database.checkpoint(self._path)
             self._syncing.sync()
-            if self._batches.logged_bytes - before < _LITTLE_BYTES:
+            if self._batches.logged_bytes - before < _REMAINDER_BYTES:
                 break
 
     def check(self) -> None:
         with self._os_errors, self._readers.connection() as connection:
-            connection.set_progress_handler(self._must_stop, _STEPS_BETWEEN_LOOKS)
+            connection.set_progress_handler(self._must_stop, _PROGRESS_STEPS)
             try:
                 database.check(connection)
             except CorruptState as error:
-                raise give_up(self._path, str(error), errno.EBADMSG) from error
+                raise discard(self._path, str(error), errno.EBADMSG) from error
             finally:
                 connection.set_progress_handler(None, 0)
 
@@ -222,7 +222,7 @@ class SqliteState:
 
         def compute() -> int:
             with self._os_errors, closing(connection):
-                connection.set_progress_handler(self._must_stop, _STEPS_BETWEEN_LOOKS)
+                connection.set_progress_handler(self._must_stop, _PROGRESS_STEPS)
                 return content_hash(connection, formats.hashed_tables(connection, self._tables))
 
         return compute
@@ -240,7 +240,7 @@ class SqliteState:
             source = database.connect(self._path, mode="ro")
             try:
                 watch = copies.SnapshotSyncer(path, self._must_stop)
-                source.set_progress_handler(watch, _STEPS_BETWEEN_LOOKS)
+                source.set_progress_handler(watch, _PROGRESS_STEPS)
                 # This reads in its own transaction, which blocks no writer in WAL mode.
                 source.execute("VACUUM INTO ?", (str(path),))
             except sqlite3.Error:

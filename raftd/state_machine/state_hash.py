@@ -108,7 +108,7 @@ def describe(entry: Entry) -> str:
     return f"the {'tables' if of == TABLES else 'state'} at entry {index} had hash {value:08x}"
 
 
-def together(entries: Sequence[Entry]) -> int:
+def batch_size(entries: Sequence[Entry]) -> int:
     """Return how many of the leading entries may be applied in one step. A FEATURES or CHECK entry
     must begin a step, and one that marks the tables is a step of its own."""
     if marks_tables(entries[0]):

@@ -67,26 +67,26 @@ class TraceEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     prop: Mapping[str, Any] | None = None
 
 
-class Past(msgspec.Struct, frozen=True):
+class LastEvents(msgspec.Struct, frozen=True):
     """What the trace shows of a node's previous run: the last event that reported its state as
     saved, and its newest event."""
 
     saved: TraceEvent
     newest: TraceEvent
 
-    def and_then(self, event: TraceEvent) -> Past:
-        return Past(event if event.name in SAVED else self.saved, event)
+    def and_then(self, event: TraceEvent) -> LastEvents:
+        return LastEvents(event if event.name in SAVED else self.saved, event)
 
 
 SAVED = ("Ready", "InitState")
 
 
 class Sink(Protocol):
-    """Receives events. `past` returns `None` for a node without a previous run."""
+    """Receives events. `last_events` returns `None` for a node without a previous run."""
 
     def write(self, event: TraceEvent) -> None: ...
 
-    def past(self, node: str) -> Past | None: ...
+    def last_events(self, node: str) -> LastEvents | None: ...
 
 
 def line(event: TraceEvent, nanoseconds: int) -> bytes:

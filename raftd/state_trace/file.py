@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 
 from raftd.journal.background import WRITER
-from raftd.state_trace.events import SAVED, Past, TraceEvent, line
+from raftd.state_trace.events import SAVED, LastEvents, TraceEvent, line
 
 log = logging.getLogger("raftd.daemon")
 
@@ -36,7 +36,7 @@ class TraceFile:
         self._path = directory / f"{name}.ndjson"
         try:
             directory.mkdir(parents=True, exist_ok=True)
-            self._past = _past(self._path)
+            self._last_events = _last_events(self._path)
             self._file = self._path.open("ab", buffering=0)
         except OSError as error:
             raise CannotTrace(
@@ -67,8 +67,8 @@ class TraceFile:
             if not complete:
                 self._end("no space")
 
-    def past(self, node: str) -> Past | None:
-        return self._past
+    def last_events(self, node: str) -> LastEvents | None:
+        return self._last_events
 
     def close(self) -> None:
         self._file.close()
@@ -78,7 +78,7 @@ class TraceFile:
         log.warning("stopped writing the state trace %s: %s", self._path, why)
 
 
-def _past(path: Path) -> Past | None:
+def _last_events(path: Path) -> LastEvents | None:
     """Read the node's last saved state and newest event from the end of the file, if any."""
     try:
         with path.open("rb") as file:
@@ -95,5 +95,5 @@ def _past(path: Path) -> Past | None:
             continue  # truncated when the process was killed
         newest = newest or event
         if event.name in SAVED:
-            return Past(event, newest)
+            return LastEvents(event, newest)
     return None

@@ -27,7 +27,7 @@ from raftd.state_trace.events import (
     LEADER,
     NOBODY,
     ROLES,
-    Past,
+    LastEvents,
     Sink,
     State,
     TracedMessage,
@@ -42,7 +42,7 @@ from raftd.state_trace.events import (
     voted,
 )
 
-_TOLD = (
+_TRACED = (
     AppendEntriesRequest,
     AppendEntriesResponse,
     InstallSnapshotRequest,
@@ -61,7 +61,7 @@ class TracedRaft(Raft):
         super().__init__(*args, **others)
         self._sink = sink
         state = self.state
-        durable = self._durable(sink.past(state.name))
+        durable = self._durable(sink.last_events(state.name))
         self._term, self._vote = state.current_term, state.voted_for or NOBODY
         if self._term > durable.term and state.voted_for is None:
             self._term, self._vote = durable.term, durable.vote
@@ -69,22 +69,24 @@ class TracedRaft(Raft):
         self._commit = max(self._floor, index_of(state.commit_index))
         self._role = FOLLOWER
         self._log = index_of(state.log.last_index)
-        self._told = [0, 0]
+        self._emitted = [0, 0]
         """How many of the update's `messages` and `messages_after_save` are in the trace."""
         self._with_entries: dict[tuple[str, int], bool] = {}
         """(peer, request id) of each unanswered AppendEntries -> True if it has entries."""
         self._answers_heartbeat = False
-        self._tell("InitState")
+        self._emit("InitState")
 
-    def _durable(self, past: Past | None) -> State:
+    def _durable(self, last_events: LastEvents | None) -> State:
         """Return the state from which the specification restarts this server. If it was killed
         after a save, but before it had traced that, write the missing "Ready" now."""
-        if past is None:
+        if last_events is None:
             return State()
-        if self._is_saved(past.saved) or not self._is_saved(past.newest):
-            return past.saved.state
-        self._sink.write(msgspec.structs.replace(past.newest, name="Ready", msg=None, prop=None))
-        return past.newest.state
+        if self._is_saved(last_events.saved) or not self._is_saved(last_events.newest):
+            return last_events.saved.state
+        self._sink.write(
+            msgspec.structs.replace(last_events.newest, name="Ready", msg=None, prop=None)
+        )
+        return last_events.newest.state
 
     def _is_saved(self, event: TraceEvent) -> bool:
         """Return whether the disk has the state in which this event left the server."""
@@ -132,7 +134,7 @@ class TracedRaft(Raft):
                 known = self._with_entries.pop((sender, message.request_id), None) is not None
                 if known and message.installed and message.term == before.term:
                     self._received(installed(sender, state.name, message), "Response")
-        self._tell_changes()
+        self._emit_changes()
 
     def unanswered(self, now: float, peer: str, request_id: int) -> None:
         self._with_entries.pop((peer, request_id), None)
@@ -140,27 +142,27 @@ class TracedRaft(Raft):
 
     def timed_out(self, now: float) -> None:
         super().timed_out(now)
-        self._tell_changes()
+        self._emit_changes()
 
     def propose(
         self, now: float, payloads: Sequence[bytes], kind: EntryType = EntryType.COMMAND
     ) -> tuple[int, int]:
         appended = super().propose(now, payloads, kind)
-        self._tell_changes()
+        self._emit_changes()
         return appended
 
     def change_membership(self, now: float, change: Change) -> tuple[int, int]:
         appended = super().change_membership(now, change)
-        self._tell_changes()
+        self._emit_changes()
         return appended
 
     def removed(self, now: float) -> None:
         super().removed(now)
-        self._tell_changes()
+        self._emit_changes()
 
     def set_may_lead(self, now: float, may_lead: bool) -> None:
         super().set_may_lead(now, may_lead)
-        self._tell_changes()
+        self._emit_changes()
 
     def persisted(self, now: float, update: Update) -> None:
         state = self.state
@@ -168,21 +170,21 @@ class TracedRaft(Raft):
         super().persisted(now, update)
         if not (update.needs_save or update.messages_after_save):
             return
-        self._tell("Ready")
+        self._emit("Ready")
         name, term = state.name, state.current_term
         if self._role == CANDIDATE and not had_voted and update.hard_state is not None:
             if state.role is Role.LEADER or name in state.votes:
                 own = TracedMessage("MsgVoteResp", term, from_=name, to=name)
-                self._tell("ReceiveRequestVoteResponse", own)
+                self._emit("ReceiveRequestVoteResponse", own)
         elif self._role == LEADER and update.entries and update.entries[-1].term == term:
             index = index_of(update.entries[-1].index)
             own = TracedMessage("MsgAppResp", term, from_=name, to=name, index=index)
-            self._tell("ReceiveAppendEntriesResponse", own)
-        self._tell_changes()
+            self._emit("ReceiveAppendEntriesResponse", own)
+        self._emit_changes()
 
     def entries_read(self, now: float, peer: str, entries: Sequence[Entry]) -> None:
         super().entries_read(now, peer, entries)
-        self._tell_changes()
+        self._emit_changes()
 
     def chunk_written(
         self, now: float, sender: str, request: InstallSnapshotRequest, next_offset: int
@@ -191,7 +193,7 @@ class TracedRaft(Raft):
         super().chunk_written(now, sender, request, next_offset)
         if self.state.snapshot != before:
             self._received(snapshot(sender, self.state.name, request), "Request")
-        self._tell_changes()
+        self._emit_changes()
 
     # ---- the result
 
@@ -201,22 +203,22 @@ class TracedRaft(Raft):
         commits = self._role == LEADER and index_of(state.commit_index) > self._commit
         if commits:
             self._commit = index_of(state.commit_index)
-            self._tell("Commit")
-        self._tell_changes(update)
+            self._emit("Commit")
+        self._emit_changes(update)
         if self._role == LEADER and update.entries:
             own = TracedMessage(
                 "MsgAppResp", self._term, from_=state.name, to=state.name, index=self._log
             )
-            self._tell("SendAppendEntriesResponse", own)
-        if commits or any(map(_is_told, update.messages)):
+            self._emit("SendAppendEntriesResponse", own)
+        if commits or any(map(_is_traced, update.messages)):
             # In the specification the commit index is durable.
-            self._tell("Ready")
-        self._told = [0, 0]
+            self._emit("Ready")
+        self._emitted = [0, 0]
         return update
 
     # ---- private
 
-    def _tell(
+    def _emit(
         self, name: str, msg: TracedMessage | None = None, prop: Mapping[str, Any] | None = None
     ) -> None:
         members = self.state.configuration
@@ -228,14 +230,14 @@ class TracedRaft(Raft):
     def _received(self, message: TracedMessage, kind: str) -> None:
         """Report a message that was received, and then what it has changed."""
         rpc = "RequestVote" if message.type.startswith("MsgVote") else "AppendEntries"
-        self._tell(f"Receive{rpc}{kind}", message)
+        self._emit(f"Receive{rpc}{kind}", message)
         leads_us_back = (rpc, kind) == ("AppendEntries", "Request") and self._role == CANDIDATE
         if message.term > self._term:
             self._term, self._vote, self._role = message.term, NOBODY, FOLLOWER
-            self._tell("BecomeFollower")
+            self._emit("BecomeFollower")
         elif leads_us_back and message.term == self._term:
             self._role = FOLLOWER
-            self._tell("BecomeFollower")
+            self._emit("BecomeFollower")
         if self._term == self.state.current_term and self._role == FOLLOWER:
             self._vote = self.state.voted_for or NOBODY
 
@@ -255,31 +257,31 @@ class TracedRaft(Raft):
         ):
             self._received(vote_asked(sender, state.name, request), "Request")
 
-    def _tell_changes(self, update: Update | None = None) -> None:
+    def _emit_changes(self, update: Update | None = None) -> None:
         """Report what a call has changed of role, log and messages, in that order."""
         state = self.state
         role = ROLES[state.role]
         messages = state.messages if update is None else update.messages
         later = state.messages_after_save if update is None else update.messages_after_save
-        new = [*messages[self._told[0] :], *later[self._told[1] :]]
-        self._told = [len(messages), len(later)]
+        new = [*messages[self._emitted[0] :], *later[self._emitted[1] :]]
+        self._emitted = [len(messages), len(later)]
         if self._role == LEADER and role != LEADER:
             for outgoing in filter(_is_from_leader, new):
                 self._sent(outgoing)
             new = [outgoing for outgoing in new if not _is_from_leader(outgoing)]
             self._role = FOLLOWER
-            self._tell("BecomeFollower")
+            self._emit("BecomeFollower")
         if role == CANDIDATE and self._term < state.current_term:
-            self._stand(state.current_term)
+            self._emit_election(state.current_term)
         elif role == LEADER and self._role == CANDIDATE:
             self._role = LEADER
-            self._tell("BecomeLeader")
+            self._emit("BecomeLeader")
         elif role == FOLLOWER and self._role == CANDIDATE:
             self._role = FOLLOWER
-            self._tell("BecomeFollower")
+            self._emit("BecomeFollower")
         last = index_of(state.log.last_index)
         while role == LEADER and self._log < last:
-            self._tell("Replicate")
+            self._emit("Replicate")
             self._log += 1
         self._log = last
         if role != LEADER:
@@ -287,14 +289,14 @@ class TracedRaft(Raft):
         for outgoing in new:
             self._sent(outgoing)
 
-    def _stand(self, term: int) -> None:
+    def _emit_election(self, term: int) -> None:
         """Report an election, after one for each term that was learned from pre-votes."""
         self._role, self._vote = CANDIDATE, self.state.name
         while self._term < term:
             self._term += 1
-            self._tell("BecomeCandidate")
+            self._emit("BecomeCandidate")
         own = TracedMessage("MsgVoteResp", term, from_=self.state.name, to=self.state.name)
-        self._tell("SendRequestVoteResponse", own)
+        self._emit("SendRequestVoteResponse", own)
 
     def _sent(self, outgoing: Outgoing) -> None:
         name, to, message = self.state.name, outgoing.to, outgoing.message
@@ -302,19 +304,19 @@ class TracedRaft(Raft):
             case AppendEntriesRequest():
                 self._with_entries[to, message.request_id] = bool(message.entries)
                 prop = self._progress(to) if message.entries else None
-                self._tell("SendAppendEntriesRequest", append(name, to, message), prop)
+                self._emit("SendAppendEntriesRequest", append(name, to, message), prop)
             case AppendEntriesResponse():
                 answer = appended(name, to, message, heartbeat=self._answers_heartbeat)
-                self._tell("SendAppendEntriesResponse", answer)
+                self._emit("SendAppendEntriesResponse", answer)
             case RequestVoteRequest(pre_vote=False):
-                self._tell("SendRequestVoteRequest", vote_asked(name, to, message))
+                self._emit("SendRequestVoteRequest", vote_asked(name, to, message))
             case RequestVoteResponse(pre_vote=False):
-                self._tell("SendRequestVoteResponse", voted(name, to, message))
+                self._emit("SendRequestVoteResponse", voted(name, to, message))
             case InstallSnapshotRequest(done=True):
                 self._with_entries[to, message.request_id] = True
-                self._tell("SendAppendEntriesRequest", snapshot(name, to, message))
+                self._emit("SendAppendEntriesRequest", snapshot(name, to, message))
             case InstallSnapshotResponse(installed=True):
-                self._tell("SendAppendEntriesResponse", installed(name, to, message))
+                self._emit("SendAppendEntriesResponse", installed(name, to, message))
 
     def _progress(self, peer: str) -> dict[str, int] | None:
         progress = self.state.progress.get(peer)
@@ -323,10 +325,10 @@ class TracedRaft(Raft):
         return {"match": match_of(progress.match_index), "next": index_of(progress.next_index)}
 
 
-def _is_told(outgoing: Outgoing) -> bool:
+def _is_traced(outgoing: Outgoing) -> bool:
     """True if this message appears in the trace. Pre-votes, for example, do not."""
     message = outgoing.message
-    return isinstance(message, _TOLD) and not getattr(message, "pre_vote", False)
+    return isinstance(message, _TRACED) and not getattr(message, "pre_vote", False)
 
 
 def _is_from_leader(outgoing: Outgoing) -> bool:

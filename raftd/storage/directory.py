@@ -38,7 +38,7 @@ from raftd.storage.files import PRIVATE, Files, naming
 
 NODE_ID_BYTES = 16
 _RANDOM_BYTES = 8
-_LIFE_SHIFT = 32
+_STARTS_SHIFT = 32
 _CONTENT = ("hard-state", "peers", "wal", "snapshots", "standing")
 _LOCK_BYTES = 32
 
@@ -53,17 +53,17 @@ def new_node_id(index: int, files: Files) -> bytes:
     return index.to_bytes(NODE_ID_BYTES - _RANDOM_BYTES, "big") + files.random(_RANDOM_BYTES)
 
 
-def life(incarnation: int) -> int:
+def starts(incarnation: int) -> int:
     """Return how many times the node has been started with its directory, counting from 1.
 
     This is the upper half of an incarnation. The lower half is random. If two incarnations differ
     only in the lower half, the directory was copied."""
-    return incarnation >> _LIFE_SHIFT
+    return incarnation >> _STARTS_SHIFT
 
 
 def next_incarnation(last: int, files: Files) -> int:
-    random = int.from_bytes(files.random(_LIFE_SHIFT // 8), "big")
-    return (life(last) + 1) << _LIFE_SHIFT | random
+    random = int.from_bytes(files.random(_STARTS_SHIFT // 8), "big")
+    return (starts(last) + 1) << _STARTS_SHIFT | random
 
 
 class Identity(msgspec.Struct, frozen=True):
@@ -79,8 +79,8 @@ class Identity(msgspec.Struct, frozen=True):
         return membership_index(self.node_id)
 
     @property
-    def life(self) -> int:
-        return life(self.incarnation)
+    def starts(self) -> int:
+        return starts(self.incarnation)
 
 
 class PeerIdentity(msgspec.Struct, frozen=True):
@@ -174,7 +174,7 @@ class Directory:
         self._standing = path / "standing"
         if make:
             self._make_directory(path)
-        elif not self._is_there():
+        elif not self._exists():
             raise DirectoryMismatch(path, "not a raftd data directory: it contains no node data")
         self._lock = self._take_lock()
 
@@ -211,7 +211,7 @@ class Directory:
             for name in self._files.listdir(directory):
                 self._files.unlink(directory / name)
             self._files.fsync_dir(directory)
-        document.remove_if_there(self._files, self._standing)
+        document.remove_if_exists(self._files, self._standing)
         self.store_peers({})
 
     def store(self, new: NodeDocument) -> None:
@@ -239,12 +239,12 @@ class Directory:
         """Sync the directory, so that the files just read are durable. Remove temporary files."""
         self._files.fsync_dir(self.path)
         for path in (self._node_id, self._peers, self._standing):
-            document.remove_if_there(self._files, path.with_name(path.name + ".tmp"))
+            document.remove_if_exists(self._files, path.with_name(path.name + ".tmp"))
 
     def close(self) -> None:
         self._files.close(self._lock)
 
-    def _is_there(self) -> bool:
+    def _exists(self) -> bool:
         return any(
             self._files.size(self.path / name) is not None for name in ("node-id", *_CONTENT)
         )

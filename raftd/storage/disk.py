@@ -33,9 +33,9 @@ from raftd.storage.directory import (
     NodeDocument,
     PeerIdentity,
     Standing,
-    life,
     membership_index,
     new_node_id,
+    starts,
 )
 from raftd.storage.errors import (
     DirectoryDamaged,
@@ -71,8 +71,8 @@ __all__ = [
     "Standing",
     "StorageError",
     "StorageFailed",
-    "life",
     "membership_index",
+    "starts",
 ]
 
 NEWER = 2

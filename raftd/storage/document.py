@@ -31,7 +31,7 @@ T = TypeVar("T")
 def write(files: Files, path: Path, kind: str, value: msgspec.Struct, version: int = 1) -> None:
     """Replace the document at `path`; durable on return. Raises DiskFull and keeps the old one."""
     temporary = path.with_name(path.name + ".tmp")
-    remove_if_there(files, temporary)
+    remove_if_exists(files, temporary)
     try:
         handle = files.create(temporary)
         try:
@@ -44,7 +44,7 @@ def write(files: Files, path: Path, kind: str, value: msgspec.Struct, version: i
     except OSError as error:
         if not is_full(error):
             raise
-        remove_if_there(files, temporary)
+        remove_if_exists(files, temporary)
         raise DiskFull("write", path, error.errno or 0) from error
     files.fsync_dir(path.parent)
 
@@ -91,6 +91,6 @@ def _body(path: Path, kind: str, data: bytes) -> bytes:
     return body
 
 
-def remove_if_there(files: Files, path: Path) -> None:
+def remove_if_exists(files: Files, path: Path) -> None:
     with contextlib.suppress(FileNotFoundError):
         files.unlink(path)

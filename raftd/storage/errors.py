@@ -10,7 +10,7 @@ from pathlib import Path
 
 from raftd.exit_status import ExitStatus
 
-WAY_OUT = (
+REMEDY = (
     "Nothing was changed. If the rest of the cluster has a quorum, replace this member; otherwise,"
     " see `raftd repair`."
 )
@@ -58,11 +58,11 @@ class DirectoryDamaged(StorageError):
         last_index: int | None = None,
     ) -> None:
         place = f"{file}" if offset is None else f"{file}, byte {offset}"
-        doubt = ""
+        affected = ""
         if first_index is not None:
             end = "onward" if last_index is None else f"to {last_index}"
-            doubt = f" Entries from {first_index} {end} may be corrupt or missing."
-        super().__init__(f"{place}: {reason}.{doubt} {WAY_OUT}")
+            affected = f" Entries from {first_index} {end} may be corrupt or missing."
+        super().__init__(f"{place}: {reason}.{affected} {REMEDY}")
         self.file = file
         self.reason = reason
         self.offset = offset

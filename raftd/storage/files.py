@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from raftd.open_files import patiently
+from raftd.open_files import with_retries
 
 PRIVATE = 0o700
 _ZEROS = bytes(64 << 10)
@@ -184,7 +184,7 @@ class RealFiles(Files):
         os.fsync(handle)
 
     def fsync_dir(self, path: Path) -> None:
-        handle = patiently(os.open, path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        handle = with_retries(os.open, path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             os.fsync(handle)
         finally:
@@ -203,7 +203,7 @@ class RealFiles(Files):
         path.mkdir(mode)
 
     def listdir(self, path: Path) -> list[str]:
-        return sorted(patiently(os.listdir, path))
+        return sorted(with_retries(os.listdir, path))
 
     def size(self, path: Path) -> int | None:
         try:
@@ -228,7 +228,7 @@ class RealFiles(Files):
 
 
 def _open(path: Path, flags: int) -> int:
-    return patiently(os.open, path, flags | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
+    return with_retries(os.open, path, flags | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
 
 
 REAL_FILES = RealFiles()

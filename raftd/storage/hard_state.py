@@ -32,7 +32,7 @@ from pathlib import Path
 from zlib import crc32
 
 from raftd.raft.persistent import HardState
-from raftd.storage.document import remove_if_there
+from raftd.storage.document import remove_if_exists
 from raftd.storage.errors import (
     DirectoryDamaged,
     DirectoryMismatch,
@@ -78,7 +78,7 @@ class HardStateFile:
     @classmethod
     def create(cls, files: Files, path: Path) -> None:
         """Create a durable file with term 0 and no vote. The caller must fsync the directory."""
-        remove_if_there(files, path)
+        remove_if_exists(files, path)
         handle = files.create(path)
         try:
             data = bytearray(FILE_SIZE)

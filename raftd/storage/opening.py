@@ -1,6 +1,6 @@
 """Opens a data directory: reads everything, checks everything, and only then makes changes.
 
-`look` reads and checks, both at startup and for the offline commands. `begin` makes the changes,
+`read_contents` reads and checks, at startup and for offline commands. `begin` makes the changes,
 and their order matters. File names and snapshots are made durable before the log drops the entries
 they replace. The new incarnation comes last, and is durable before another node can learn of it.
 Every step is idempotent, so a crash between steps is safe.
@@ -118,11 +118,11 @@ def open_directory(
             " cannot rejoin its cluster; replace the member, or run `raftd recover` if the cluster"
             " has permanently lost its quorum",
         )
-    found = look(files, directory, document, last_applied)
+    found = read_contents(files, directory, document, last_applied)
     return begin(files, found, notes, segment_bytes, tail_bytes)
 
 
-def look(
+def read_contents(
     files: Files, directory: Directory, document: NodeDocument, last_applied: LastApplied | None
 ) -> DirectoryContents:
     """Read and check everything in a directory that belongs to `document`. Changes nothing.

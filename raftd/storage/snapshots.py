@@ -93,7 +93,7 @@ class Snapshots:
 
     def remove(self, path: Path) -> None:
         """Remove a file from `new_path`, if there is one."""
-        document.remove_if_there(self._files, path)
+        document.remove_if_exists(self._files, path)
 
     def open_file(self, path: Path, metadata: SnapshotMetadata) -> SnapshotReader:
         """Open a file from `new_path`. The reader's metadata has size and checksum."""

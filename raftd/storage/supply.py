@@ -15,7 +15,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from raftd.storage import segment as form
-from raftd.storage.document import remove_if_there
+from raftd.storage.document import remove_if_exists
 from raftd.storage.errors import DiskFull, is_full
 from raftd.storage.files import Files
 from raftd.storage.segment import MIN_SEGMENT, SECTOR, Header
@@ -47,7 +47,7 @@ class SegmentSupply:
             return
         try:
             if not self.spare_bytes:
-                remove_if_there(self._files, self._ahead)
+                remove_if_exists(self._files, self._ahead)
                 size = self._make(self._ahead, self._segment_bytes, None, 0)
                 with self._lock:
                     self.spare_bytes = size
@@ -67,7 +67,7 @@ class SegmentSupply:
                 self._files.rename(self._ahead, self._next)
                 self.spare_bytes = 0
         if not use_spare:
-            remove_if_there(self._files, self._next)
+            remove_if_exists(self._files, self._next)
             size = self._make(self._next, header.size, header, least)
             return self._next, replace(header, size=size)
         header = replace(header, size=spare)
@@ -102,6 +102,6 @@ class SegmentSupply:
         except OSError as error:
             if not is_full(error):
                 raise
-            remove_if_there(self._files, path)
+            remove_if_exists(self._files, path)
             what = "create the next log segment"
             raise DiskFull(what, path, error.errno or 0) from error

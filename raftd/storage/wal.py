@@ -143,7 +143,7 @@ class Wal:
             self._files.fdatasync(self._handle)
         except OSError as error:
             with naming(active.path):
-                self._take_back(error)
+                self._undo_write(error)
         sizes[-1:] = ()
         word = (header.sequence << OFFSET_BITS) + position + FRAME_HEADER
         with self._lock:
@@ -241,7 +241,7 @@ class Wal:
     def _active(self) -> Segment:
         return self._segments[-1]
 
-    def _take_back(self, error: OSError) -> NoReturn:
+    def _undo_write(self, error: OSError) -> NoReturn:
         """If a write failed because the disk is full, erase its part and raise DiskFull."""
         if not isinstance(error, PartialWrite) or not is_full(error):
             raise error

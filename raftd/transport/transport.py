@@ -202,7 +202,7 @@ class Transport:
                     if isinstance(peer.dialer, TlsDialer):
                         nursery.start_soon(probe, name, peer.dialer)
         if affected:
-            raise CredentialsError(revocation.cuts_off(", ".join(sorted(affected))))
+            raise CredentialsError(revocation.lockout_error(", ".join(sorted(affected))))
 
     async def _diagnose_peers(self) -> None:
         while True:

@@ -166,9 +166,9 @@ class Connection:
         if self._replies.waiting:
             self._replies.resume()
         if self._pending or self._input_over or not self._is_watched:
-            self._see_what_next()
+            self._schedule_next()
 
-    def _see_what_next(self) -> None:
+    def _schedule_next(self) -> None:
         if self._pending and self._free_slots() > 0 and self._replies.held < self._replies.most:
             self._poller.wait_turn(self)
         self._watch(wanted=not (self._input_over or self._pending))

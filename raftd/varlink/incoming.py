@@ -51,10 +51,10 @@ class Incoming:
         if not self._pieces and chunk.find(0) == size - 1:
             self.calls.append(chunk[:-1])  # the usual case: exactly one call
         else:
-            self._put_together(chunk)
+            self._reassemble(chunk)
         return True
 
-    def _put_together(self, chunk: bytes) -> None:
+    def _reassemble(self, chunk: bytes) -> None:
         end, *more = chunk.split(b"\0")
         self._add(end)
         if more:

@@ -18,7 +18,7 @@ from typing import Any
 import msgspec
 import trio
 
-from raftd.api.base.limits import LITTLE, Limits, Memory
+from raftd.api.base.limits import LOW_MEMORY_BYTES, Limits, Memory
 
 logger = logging.getLogger("raftd.varlink")
 
@@ -48,7 +48,7 @@ class ReplySlot(msgspec.Struct, eq=False):
     @property
     def has_room(self) -> bool:
         replies = self.replies
-        if replies.unsent < LITTLE and not (replies.broken or replies.waiting):
+        if replies.unsent < LOW_MEMORY_BYTES and not (replies.broken or replies.waiting):
             return True
         return replies.has_room(self)
 
@@ -98,7 +98,7 @@ class Replies:
     @property
     def most(self) -> int:
         """How many bytes may be held before calls and answers must wait."""
-        return LITTLE if self._memory.is_short else self._limits.message_bytes
+        return LOW_MEMORY_BYTES if self._memory.is_short else self._limits.message_bytes
 
     def take_slot(self, size: int, *, oneway: bool = False) -> ReplySlot:
         """Add a slot for a call of `size` bytes, which have already been counted."""
@@ -157,14 +157,19 @@ class Replies:
         """Send like `send_part`, but without waiting. Return False if another reply must go first,
         or if the part is large: sending it to all clients concurrently would take too much
         memory."""
-        if self._sending or not self.slots or self.slots[0] is not slot or len(part) > LITTLE:
+        if (
+            self._sending
+            or not self.slots
+            or self.slots[0] is not slot
+            or len(part) > LOW_MEMORY_BYTES
+        ):
             return False
         if self._take(len(part)):
             self.unsent += len(part)
             self._send(part, self._limits.stream_write_timeout)
         return True
 
-    def _send(self, data: bytes, patience: float) -> None:
+    def _send(self, data: bytes, timeout: float) -> None:
         """Send `data`, which stays counted until all of it is sent."""
         try:
             sent = self._socket.send(data)
@@ -172,16 +177,16 @@ class Replies:
             sent = 0
         except OSError:
             sent = len(data)
-            self.break_off()
+            self.abort()
         if sent == len(data):
             self._sent(sent)
         else:
             self._sending = True
-            self._spawn(self._send_rest, data, sent, patience)
+            self._spawn(self._send_rest, data, sent, timeout)
 
-    async def _send_rest(self, data: bytes, sent: int, patience: float) -> None:
+    async def _send_rest(self, data: bytes, sent: int, timeout: float) -> None:
         try:
-            await self._write(memoryview(data)[sent:], patience)
+            await self._write(memoryview(data)[sent:], timeout)
             self._sent(len(data))
         finally:
             self._sending = False
@@ -192,7 +197,7 @@ class Replies:
         self,
         slot: ReplySlot,
         part: bytes,
-        patience: float | None = None,
+        timeout: float | None = None,
         files: Sequence[int] = (),
     ) -> None:
         """Send one reply of a stream, when `slot` is the first, and descriptors of `files` with its
@@ -205,7 +210,7 @@ class Replies:
                 if self._sending or not self.slots or self.slots[0] is not slot:
                     slot.turn = trio.Event()
                     await slot.turn.wait()
-                await self._write(part, patience or self._limits.stream_write_timeout, files)
+                await self._write(part, timeout or self._limits.stream_write_timeout, files)
             finally:
                 self._memory.unshare(part)
             self._on_progress()
@@ -213,7 +218,7 @@ class Replies:
             self._out_of_memory()
         await trio.lowlevel.checkpoint()
 
-    def break_off(self) -> None:
+    def abort(self) -> None:
         """Give up all replies, because nothing more can be sent."""
         self.broken = True
         self.slots.clear()
@@ -228,9 +233,9 @@ class Replies:
         self._on_progress = self._on_break = self._spawn = bool  # they refer to the connection
 
     async def _write(
-        self, data: bytes | memoryview, patience: float, files: Sequence[int] = ()
+        self, data: bytes | memoryview, timeout: float, files: Sequence[int] = ()
     ) -> None:
-        """Send all of `data`, unless the client leaves or reads nothing for `patience` seconds."""
+        """Send all of `data`, unless the client leaves or reads nothing for `timeout` seconds."""
         unsent = memoryview(data)
         try:
             while unsent and not self.broken:
@@ -241,15 +246,15 @@ class Replies:
                         sent = self._socket.send(unsent)
                     unsent, files = unsent[sent:], ()
                 except BlockingIOError:
-                    with trio.move_on_after(patience) as scope:
+                    with trio.move_on_after(timeout) as scope:
                         await trio.lowlevel.wait_writable(self._socket)
                     if scope.cancelled_caught:
                         logger.warning(
-                            "disconnecting a client: it read no replies for %g s", patience
+                            "disconnecting a client: it read no replies for %g s", timeout
                         )
-                        self.break_off()
+                        self.abort()
                 except OSError:
-                    self.break_off()
+                    self.abort()
         except trio.Cancelled:
             self.broken = True  # perhaps in the middle of a reply
             raise
@@ -265,7 +270,7 @@ class Replies:
         logger.warning(
             "disconnecting a client: unread replies of all clients exceed the memory limit"
         )
-        self.break_off()
+        self.abort()
 
     def _sent(self, size: int) -> None:
         self.unsent -= size

@@ -37,9 +37,9 @@ _CREDENTIALS = struct.Struct("iII")
 _RETRY_SECONDS = 0.1
 _TRIM_SECONDS = 10.0
 _WARNING_SECONDS = 60.0
-_ACCEPTED_AT_ONCE = 256
+_ACCEPT_BATCH = 256
 """Clients take turns only after they have left the kernel's queue."""
-_BEGUN_AT_ONCE = 16
+_START_BATCH = 16
 """Starting a connection takes much longer than accepting it, and all other work waits. With far
 fewer, hundreds of new clients of a busy node would wait for seconds."""
 
@@ -138,14 +138,14 @@ class _Server:
             else:
                 await trio.lowlevel.wait_readable(listener)
             try:
-                for _ in TimeSlice().steps(_ACCEPTED_AT_ONCE):
+                for _ in TimeSlice().steps(_ACCEPT_BATCH):
                     self._add(listener.accept()[0])
             except (BlockingIOError, ConnectionAbortedError):
                 pass
             except OSError as error:  # usually too many open files, which is temporary
                 self._warn("cannot accept connections: %s", error.strerror)
                 await trio.sleep(_RETRY_SECONDS)
-            self.begin_accepted(_BEGUN_AT_ONCE)
+            self.begin_accepted(_START_BATCH)
 
     def begin_accepted(self, most: int = sys.maxsize) -> None:
         while self._accepted and most > 0:

@@ -113,7 +113,7 @@ class Tasks:
         finally:
             self._streams.discard(scope)
         if scope.cancelled_caught:
-            self._replies.break_off()  # its slot stays empty, so no later reply can be sent
+            self._replies.abort()  # its slot stays empty, so no later reply can be sent
 
     async def _send_part(
         self,
@@ -121,11 +121,11 @@ class Tasks:
         method: Method,
         reply: Reply | bytes,
         *,
-        patience: float | None = None,
+        timeout: float | None = None,
         files: Sequence[int] = (),
     ) -> None:
         part = reply if isinstance(reply, bytes) else message.encode_part(reply)
-        await self._replies.send_part(slot, part, patience, files)
+        await self._replies.send_part(slot, part, timeout, files)
         if not method.is_session:  # pay for the next part, which probably takes as long
             await self._turn(1 + len(part) // _BYTES_OF_CALL)
 

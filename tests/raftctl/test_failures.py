@@ -378,7 +378,7 @@ def test_an_unknown_command_gets_a_suggestion(raftctl: Raftctl, words: str, mean
 
 
 def test_each_suggested_command_exists(raftctl: Raftctl) -> None:
-    for meant in set(suggestions._HABITS.values()):
+    for meant in set(suggestions._EQUIVALENTS.values()):
         assert raftctl(*meant.split(), "--help").code == 0, meant
 
 

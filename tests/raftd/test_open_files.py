@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftd import open_files
-from raftd.open_files import RESERVE, from_reserve, limit, patiently
+from raftd.open_files import RESERVE, from_reserve, limit, with_retries
 from tests.support.scarce_files import none_left
 
 
@@ -41,13 +41,13 @@ def test_opening_waits_until_a_file_is_free(
             raise OSError(number, os.strerror(number), name)
         return name
 
-    assert patiently(opening, "a") == "a"
+    assert with_retries(opening, "a") == "a"
     assert caplog.messages == [
         "waiting for a free file descriptor: [Errno 24] Too many open files: 'a'"
     ]
     failures = [ENOENT]
     with pytest.raises(FileNotFoundError):
-        patiently(opening, "a")
+        with_retries(opening, "a")
 
 
 @pytest.mark.parametrize(

@@ -302,5 +302,5 @@ def as_release_0_3(process):
     ask, node.leadership._ask_voters = node.leadership._ask_voters, ask_voters
     node.degradation._compare = nothing
     node.core.health.backoff.lost_leadership = bool
-    node.leadership._not_much_slower = everybody
+    node.leadership._fast_enough = everybody
     node._contacts._noticeable = math.inf

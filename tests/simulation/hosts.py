@@ -82,7 +82,7 @@ class Hosts:
             host.keys.load()
         disk.durable = host.durable
         host.machine = machine
-        world.say(f"{host.name} begins life {disk.identity.life}; {' '.join(disk.notes)}")
+        world.say(f"{host.name} begins life {disk.identity.starts}; {' '.join(disk.notes)}")
         world.checker.recovers(host, disk.recovered)
         host.durable.accept(disk.recovered, list(disk.recovered.configurations))
         return disk

@@ -60,7 +60,7 @@ EXPECTED_ERRORS = (CallFailed, Killed, StorageFailed, DirectoryDamaged)
 class WatchedLeases(Leases):
     """Those of one node. `locks` hears of every promise, even if the client is told too late."""
 
-    least_ttl_ms = 1
+    min_ttl_ms = 1
 
     def _session_grant(self, ttl_ms: int | None, reserve_ms: int) -> LeaseGrant:
         """Accept any TTL. Leases that are too short for a real holder must be safe, too."""
@@ -80,8 +80,8 @@ class WatchedRenewer(SessionRenewer):
         self._locks = locks
         self._process = process
 
-    async def _tell(self, ids, sent, grace, lost):
-        await super()._tell(ids, sent, grace, lost)
+    async def _notify(self, ids, sent, grace, lost):
+        await super()._notify(ids, sent, grace, lost)
         if grace and ids:
             self._process.world.count("renewal with grace")
         for id_ in ids:

@@ -71,7 +71,7 @@ class Machine:
 
     def begin_anew(self) -> None:
         """Do to the leases what a restore does. Unlike there, the log continues."""
-        leases.begin_anew(self._cursor, self.last_applied + 1)
+        leases.reset_all(self._cursor, self.last_applied + 1)
 
     def trimmed(self) -> int:
         """The revision up to which the history is forgotten."""

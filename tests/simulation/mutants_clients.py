@@ -85,7 +85,7 @@ def only_the_last_attempt_counts(patches):
 
 @mutation("an unanswered keep-alive is not repeated", story=stories.lost_renewal)
 def renewal_is_not_repeated(patches):
-    patches.set(renewal, "PATIENCE_TICKS", math.inf)
+    patches.set(renewal, "RETRY_TICKS", math.inf)
 
 
 @mutation("a node that has just started reports no leader", story=stories.transfer_after_a_restart)

@@ -29,7 +29,7 @@ from tests.simulation.mutations import mutation
 
 @mutation("a leader stays although it cannot commit", story=stories.leader_cannot_commit)
 def stalled_leader_stays(patches):
-    patches.set(Degradation, "_leave_if_stalled", lambda self, found: False)
+    patches.set(Degradation, "_resign_if_stalled", lambda self, found: False)
 
 
 @mutation("the followers' complaints are ignored", story=stories.leader_with_a_slow_uplink)
@@ -61,7 +61,7 @@ def hung_leader_stays(patches):
     async def stay(self):
         pass
 
-    patches.set(Degradation, "_leave_hung_disk", stay)
+    patches.set(Degradation, "_resign_if_hung", stay)
 
 
 @mutation("a silent voter counts as hung", story=stories.follower_restarts_beside_a_hung_leader)
@@ -138,7 +138,7 @@ def priority_ignores_speed(patches):
     async def everybody(self, voters):
         return set(voters)
 
-    patches.set(Leadership, "_not_much_slower", everybody)
+    patches.set(Leadership, "_fast_enough", everybody)
 
 
 @mutation("0.3.0 does not see a back-off", story=stories.slow_node_beside_old_members)
@@ -164,7 +164,7 @@ def hung_leader_always_resigns(patches):
     async def resign(self):
         self._core.raft.set_may_lead(False)
 
-    patches.set(Degradation, "_leave_hung_disk", resign)
+    patches.set(Degradation, "_resign_if_hung", resign)
 
 
 @mutation("a short delay is enough", story=stories.short_delays)
@@ -190,7 +190,7 @@ def stalled_leader_counts_itself(patches):
 
 @mutation("answered heartbeats mean writable", story=stories.disks_of_all_followers_hang)
 def heartbeats_mean_writable(patches):
-    patches.set(Lag, "_look_at_commits", lambda self: None)
+    patches.set(Lag, "_check_commits", lambda self: None)
 
 
 @mutation("a node's own failed writes do not count", story=stories.writes_of_one_node_fail)
@@ -215,4 +215,4 @@ def forwards_occupy_all_receivers(patches):
 
 @mutation("heartbeats wait for a hung disk", story=stories.disk_hangs_under_load)
 def heartbeats_occupy_all_receivers(patches):
-    patches.set(exchange.Exchange, "_patience", lambda self, request: 20.0)
+    patches.set(exchange.Exchange, "_timeout_for", lambda self, request: 20.0)

@@ -2,9 +2,9 @@
 
 from msgspec.structs import replace
 
-from raftd.api.kv.audience import Audience
 from raftd.api.kv.intervals import Intervals
 from raftd.api.kv.own_writes import OwnWrites
+from raftd.api.kv.watch_index import WatchIndex
 from raftd.api.kv.watches import Watch
 from raftd.api.leases import renewer
 from raftd.state_machine.kv import compaction, guards, intervals, selecting, transacting
@@ -60,7 +60,7 @@ def remote_events_lack_previous(patches):
         events = tuple(replace(each, previous=None) for each in found.events)
         original(self, replace(found, events=events))
 
-    original = patches.set(Audience, "pass_on", pass_on)
+    original = patches.set(WatchIndex, "pass_on", pass_on)
 
 
 @mutation("progress is reported before the changes up to there are read", "watches")
@@ -107,11 +107,11 @@ def unguarded_revocation(patches):
     "the guard looks only at the first keys of a large deletion", story=stories.a_folder_is_deleted
 )
 def guard_ends_early(patches):
-    patches.set(guards, "most_changes", lambda _: MAX_CHANGES)
+    patches.set(guards, "max_changes", lambda _: MAX_CHANGES)
 
 
 @mutation(
     "the released transaction deletes as much as the new one", story=stories.a_folder_is_deleted
 )
 def released_deletion_grows(patches):
-    patches.set(transacting, "most_changes", lambda _: MAX_WIDE_CHANGES)
+    patches.set(transacting, "max_changes", lambda _: MAX_WIDE_CHANGES)

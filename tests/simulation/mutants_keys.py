@@ -25,7 +25,7 @@ def promotion_to_two_voters(patches):
 
 @mutation("a node learns certificates only from its log", story=stories.replaced_voter_is_needed)
 def keys_only_from_the_log(patches):
-    patches.set(Keys, "_whom_to_ask", lambda self: [])
+    patches.set(Keys, "_roster_sources", lambda self: [])
 
 
 @mutation("a new key is shown once it is committed", story=stories.member_off_during_a_renewal)

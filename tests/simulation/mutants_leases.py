@@ -111,7 +111,7 @@ def times_of_an_earlier_term(patches: Patches) -> None:
             return None
         if times.term != self._state.current_term:
             times.term = self._state.current_term
-            times._looked = trio.current_time()  # else it would take this for a standstill
+            times._checked_at = trio.current_time()  # else it would take this for a standstill
         return times
 
     original = patches.set(Leases, "_count", count)
@@ -124,7 +124,7 @@ def new_leader_gives_no_time(patches: Patches) -> None:
         original(self, found, now)
         if is_first:
             self._renewed = dict.fromkeys(self._renewed, -math.inf)
-            self._looked = now
+            self._checked_at = now
 
     original = patches.set(LeaseTimes, "learn", learn)
 
@@ -204,7 +204,7 @@ def session_counts_from_the_answer(patches: Patches) -> None:
     async def tell(self, ids: Sequence[int], _: float, *others: Any) -> None:
         await original(self, ids, self.boot_clock(), *others)
 
-    original = patches.set(renewer.SessionRenewer, "_tell", tell)
+    original = patches.set(renewer.SessionRenewer, "_notify", tell)
 
 
 @mutation("the holder's clock stands still while it sleeps", story=stories.sleeping_leader)

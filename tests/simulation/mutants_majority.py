@@ -28,7 +28,7 @@ def _never_leaves_for(patches, reason):
         found = original(self)
         return None if found == reason else found
 
-    original = patches.set(Leadership, "_why_leave", why_leave)
+    original = patches.set(Leadership, "_transfer_reason", why_leave)
 
 
 # ---- elections
@@ -42,7 +42,7 @@ def witness_abstains(patches):
 
 @mutation("a drained node waits although it is needed", story=stories.witness_one_entry_ahead)
 def witness_is_late(patches):
-    patches.set(request_vote, "_stand_in", lambda state, now: None)
+    patches.set(request_vote, "_campaign_as_fallback", lambda state, now: None)
 
 
 @mutation("a drained node campaigns like any other", story=stories.witness_waits_its_turn)
@@ -60,16 +60,16 @@ def witness_stays(patches):
 
 @mutation("no pre-candidate gives way", story=stories.timers_end_together)
 def no_tie_break(patches):
-    patches.set(request_vote, "_give_way", lambda state, now, rival, request: None)
+    patches.set(request_vote, "_yield_to_rival", lambda state, now, rival, request: None)
 
 
 @mutation("a pre-candidate gives way again and again", story=stories.rival_that_cannot_win)
 def tie_break_without_end(patches):
     def give_way(state, now, rival, request):
-        state.gave_way_in = -1
+        state.yielded_term = -1
         original(state, now, rival, request)
 
-    original = patches.set(request_vote, "_give_way", give_way)
+    original = patches.set(request_vote, "_yield_to_rival", give_way)
 
 
 # ---- leaders
@@ -95,7 +95,7 @@ def mute_successor(patches):
 
 @mutation("a node that cannot apply renews its waiters", story=stories.waiter_with_a_full_disk)
 def stuck_waiters_stay(patches):
-    patches.set(waiters, "is_in_doubt", lambda node, session: False)
+    patches.set(waiters, "may_be_stuck", lambda node, session: False)
 
 
 @mutation("only a known problem makes a node stuck", story=stories.waiter_gets_no_entries)
@@ -104,7 +104,7 @@ def lag_needs_a_cause(patches):
         self._awaited = 0
         original(self)
 
-    original = patches.set(Lag, "_look", look)
+    original = patches.set(Lag, "_poll", look)
 
 
 @mutation("a resumed holder is taken for a waiter", story=stories.restart_with_a_differing_state)

@@ -109,7 +109,7 @@ def several_changes_at_once(patches: Patches) -> None:
             return "not yet"
         return None
 
-    patches.set(membership, "under_way", under_way)
+    patches.set(membership, "why_busy", under_way)
 
 
 @mutation("a new leader changes members before its no-op is committed (July 2015)", "membership")
@@ -118,7 +118,7 @@ def change_before_the_no_op(patches: Patches) -> None:
         index, members = state.configurations[-1]
         return "not yet" if members.is_joint or index > state.commit_index else None
 
-    patches.set(membership, "under_way", under_way)
+    patches.set(membership, "why_busy", under_way)
 
 
 @mutation("the joint configuration is left before it is committed", "membership")

@@ -92,7 +92,7 @@ def keep_alive_without_the_read_rule(patches):
 
 @mutation("a follower relies on its own disk", story=stories.asked_follower_cannot_save)
 def results_are_never_asked_for(patches):
-    patches.set(ForwardBatches, "_look", lambda self: None)
+    patches.set(ForwardBatches, "_poll", lambda self: None)
 
 
 @mutation("a batch enters the log before an earlier one", story=stories.batch_overtakes_another)

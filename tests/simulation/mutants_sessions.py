@@ -38,12 +38,12 @@ def leader_expires_alone(patches):
 
 @mutation("the first question is left out", story=holders.holder_without_a_link_to_the_leader)
 def close_without_a_question(patches):
-    patches.edit(Expiry, "_look", 'await self._overdue("ask", still_open)', "still_open")
+    patches.edit(Expiry, "_poll", 'await self._overdue("ask", still_open)', "still_open")
 
 
 @mutation("the second question is left out", story=stories.renewal_before_the_close)
 def end_without_a_question(patches):
-    patches.edit(Expiry, "_look", 'await self._overdue("refuse", closed)', "closed")
+    patches.edit(Expiry, "_poll", 'await self._overdue("refuse", closed)', "closed")
 
 
 @mutation("voters refuse in memory, and no entry closes", story=stories.renewal_before_the_close)
@@ -223,8 +223,8 @@ def snapshot_is_no_change(patches):
 
 @mutation("a direct session counts from the responses", story=stories.slow_voters)
 def direct_session_counts_from_the_answer(patches):
-    late = "lost = lost_in(await answer); await self._tell(ids, self.boot_clock(), 0, lost)"
-    told = "await self._tell(ids, sent, GRACE if has_grace else 0, lost_in(await answer))"
+    late = "lost = lost_in(await answer); await self._notify(ids, self.boot_clock(), 0, lost)"
+    told = "await self._notify(ids, sent, GRACE if has_grace else 0, lost_in(await answer))"
     patches.edit(SessionRenewer, "_keep_alive", told, late)
 
 

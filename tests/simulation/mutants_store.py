@@ -9,7 +9,7 @@ from typing import Any
 import trio
 
 from raftd.api.kv import watches
-from raftd.api.kv.audience import Audience
+from raftd.api.kv.watch_index import WatchIndex
 from raftd.api.kv.watches import Watch, Watches
 from raftd.state_machine.kv import history, outcome, transactions
 from raftd.state_machine.kv.commands import Operation, Txn
@@ -70,7 +70,7 @@ def reads_one_part(patches: Patches) -> None:
 @mutation("a watcher that could not take new changes counts them as sent", "watches")
 def refused_and_lost(patches: Patches) -> None:
     def pass_on(self: Watch, first: int, last: int, encoded: Any) -> None:
-        is_waiting = self._news is not None and not self._news.is_set()
+        is_waiting = self._wakeup is not None and not self._wakeup.is_set()
         original(self, first, last, encoded)
         if is_waiting:
             self._position = last
@@ -81,7 +81,7 @@ def refused_and_lost(patches: Patches) -> None:
 @mutation("new changes are sent to a watcher that has seen a part of them", "watches")
 def sent_twice(patches: Patches) -> None:
     def pass_on(self: Watch, first: int, last: int, encoded: Any) -> None:
-        if self._news is not None:
+        if self._wakeup is not None:
             self._position = min(self._position, first - 1)
         original(self, first, last, encoded)
 
@@ -91,8 +91,8 @@ def sent_twice(patches: Patches) -> None:
 @mutation("new changes are sent to a watcher that still reads earlier ones", "watches")
 def sent_too_early(patches: Patches) -> None:
     def pass_on(self: Watch, first: int, last: int, encoded: Any) -> None:
-        if self._news is None:
-            self._news = trio.Event()
+        if self._wakeup is None:
+            self._wakeup = trio.Event()
         original(self, first, last, encoded)
 
     original = patches.set(Watch, "pass_on", pass_on)
@@ -104,7 +104,7 @@ def half_a_revision(patches: Patches) -> None:
         last = {event.revision: event for event in found.events}
         original(self, Followed(tuple(last.values()), found.last))
 
-    original = patches.set(Watches, "_pass_on", pass_on)
+    original = patches.set(Watches, "_deliver", pass_on)
 
 
 @mutation("the changes of one revision are split at the limit of an answer", "watches")
@@ -121,10 +121,10 @@ def revision_is_split(patches: Patches) -> None:
 
 @mutation("of several keys that have changed, only one is looked at", "watches")
 def one_key_is_seen(patches: Patches) -> None:
-    def who_watch(self: Audience, keys: Iterable[bytes]) -> Any:
+    def who_watch(self: WatchIndex, keys: Iterable[bytes]) -> Any:
         return {each: (end - 1, end) for each, (_, end) in original(self, keys).items()}
 
-    original = patches.set(Audience, "_who_watch", who_watch)
+    original = patches.set(WatchIndex, "_matching", who_watch)
 
 
 @mutation("a watcher that is resumed begins one revision too late", "watches")
@@ -141,13 +141,13 @@ def resumed_too_late(patches: Patches) -> None:
 )
 def watcher_woken_too_late(patches: Patches) -> None:
     async def has_news(self: Watch) -> bool:
-        self._news = trio.Event()
+        self._wakeup = trio.Event()
         with trio.move_on_after(watches.PROGRESS_INTERVAL) as wait:
-            await self._news.wait()
-        self._news = None
+            await self._wakeup.wait()
+        self._wakeup = None
         return not wait.cancelled_caught
 
-    patches.set(Watch, "_has_news", has_news)
+    patches.set(Watch, "_wait_for_change", has_news)
 
 
 @mutation(

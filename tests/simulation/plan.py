@@ -148,7 +148,7 @@ class Plan(msgspec.Struct, frozen=True):
             (exchange, "MAX_CALLS", self.most_calls),
             (queries, "MAX_IN_PLACE", self.in_place),
             (queries, "SLICE_BYTES", self.batch_bytes),
-            (upkeep, "LOOK_INTERVAL", 10.0),
+            (upkeep, "POLL_INTERVAL", 10.0),
             (checks, "_DAY", 4 * self.check_interval),
             *(self._of_leases if self.lockers and not self.slewed else ()),
             *(self._of_grace if self.grace != lease_times.GRACE else ()),
@@ -167,8 +167,8 @@ class Plan(msgspec.Struct, frozen=True):
     def _of_leases(self) -> list[tuple[ModuleType, str, float]]:
         return [
             (lease_times, "TICK", LEASE_INTERVAL),
-            (leases, "LOOK_INTERVAL", LEASE_INTERVAL),
-            (lease_times, "STANDSTILL", 2 * LEASE_INTERVAL),
+            (leases, "POLL_INTERVAL", LEASE_INTERVAL),
+            (lease_times, "FREEZE_THRESHOLD", 2 * LEASE_INTERVAL),
             (lease_times, "MARGIN", LEASE_MARGIN),
             (lease_times, "CLOCK_ERROR", self.clock_error),
             (expiry, "SLEWED_CLOCK_ERROR", self.clock_error),

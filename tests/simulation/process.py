@@ -126,7 +126,7 @@ class Process:
                         GuardedMachine(self),
                         self.port,
                         world.plan.node_settings(self.name, world.now),
-                        dice=Random(f"dice {world.plan.seed} {self.name} {self.host.lives}"),
+                        rng=Random(f"dice {world.plan.seed} {self.name} {self.host.lives}"),
                         wall_clock=lambda: NOON + world.now + self.host.wall_offset,
                         keys=self.host.keys,
                         state_trace=world.state_trace,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from raftd.state_trace.events import Past, TraceEvent, line
+from raftd.state_trace.events import LastEvents, TraceEvent, line
 
 EPOCH = 1_000_000_000
 """Seconds: all times have the same number of digits."""
@@ -18,13 +18,13 @@ class StateTrace:
     def __init__(self) -> None:
         self.lines: list[bytes] = []
         self._time = 0
-        self._past: dict[str, Past] = {}
+        self._past: dict[str, LastEvents] = {}
 
     def write(self, event: TraceEvent) -> None:
         self._time = max(self._time + 1, int((EPOCH + self.now()) * 1e9))
         self.lines.append(line(event, self._time))
-        past = self._past.get(event.nid) or Past(event, event)
-        self._past[event.nid] = past.and_then(event)
+        last_events = self._past.get(event.nid) or LastEvents(event, event)
+        self._past[event.nid] = last_events.and_then(event)
 
-    def past(self, node: str) -> Past | None:
+    def last_events(self, node: str) -> LastEvents | None:
         return self._past.get(node)

@@ -231,7 +231,7 @@ async def new_key_cannot_be_loaded_at_first(stage):
 @story()
 async def a_year_later(stage):
     with Patches() as patches:
-        patches.set(rotation, "LOOK_INTERVAL", 5.0)
+        patches.set(rotation, "POLL_INTERVAL", 5.0)
         processes = await nodes(stage)
         pass_time(stage, YEAR - 3 * 86_400)
         await trio.sleep(8)

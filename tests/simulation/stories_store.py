@@ -125,9 +125,9 @@ class _HeldUp(Watches):
                 await trio.sleep_forever()
         return found
 
-    async def _look(self):
+    async def _poll(self):
         try:
-            await super()._look()
+            await super()._poll()
         except Busy as error:
             raise Violation("no read ends a node", str(error)) from error
 

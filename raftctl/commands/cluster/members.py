@@ -275,7 +275,7 @@ def _change(session: CommandSession, action: str, name: str, done: str, **parame
         if file := change.get("configuration_file"):
             session.printer.text(file)
         if token := answer.get("token"):
-            members_keys.say_token(session, given["name"], token)
+            members_keys.print_token(session, given["name"], token)
     refused = change.get("refused")
     if refused and change.get("index") is None and not change["already"]:
         insist = "; use --force to override" if change["forcible"] else ""

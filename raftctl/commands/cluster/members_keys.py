@@ -33,10 +33,10 @@ def token(session: CommandSession, /, name: str) -> None:
     if answer["joined"]:
         only = "has already joined: this token only updates its list of certificates"
         print(clean(name), only, file=sys.stderr)
-    say_token(session, name, answer["token"])
+    print_token(session, name, answer["token"])
 
 
-def say_token(session: CommandSession, name: str, text: str) -> None:
+def print_token(session: CommandSession, name: str, text: str) -> None:
     """Print the token to standard output, for pipes, and the instructions to standard error."""
     how = f"within an hour, run `raftd join` on the host of {name} and paste this token:"
     print(clean(how), file=sys.stderr)

@@ -22,7 +22,7 @@ from raftd.workloads.keys import MOVES
 from raftd.workloads.services import Candidate, agent_of
 from raftd.workloads.status import Status
 
-PATIENCE_S = 30.0
+MOVE_TIMEOUT_S = 30.0
 """How long to wait for the switchovers, unless --timeout is given."""
 
 Holders = dict[str, Candidate]
@@ -42,7 +42,7 @@ def held_by(session: Session, node: str) -> Holders:
 
 def move_away(session: Session, node: str, units: Holders) -> Holders:
     """Try to move these services off the node, and return their holders afterwards."""
-    end = time.monotonic() + (session.timeout or PATIENCE_S)
+    end = time.monotonic() + (session.timeout or MOVE_TIMEOUT_S)
     try:
         members = fetch_status(session)["members"]
         answering = {each["name"] for each in members if each["reachable"]}
@@ -60,16 +60,16 @@ def move_away(session: Session, node: str, units: Holders) -> Holders:
 
 def _ask(session: Session, node: str, answering: set[str]) -> list[str]:
     """Request a switchover of each service that has an eligible standby. Return those services."""
-    found, heirs = Survey(session), {}
+    found, targets = Survey(session), {}
     for unit, (holder, *_) in found.units.items():
-        heir = found.next(unit)
-        if holder.node != node or found.is_held(unit) or heir is None:
+        target = found.next(unit)
+        if holder.node != node or found.is_held(unit) or target is None:
             continue
-        if heir.works and heir.node in answering and heir.node not in found.drained:
-            heirs[unit] = heir.node
-    for unit, name in heirs.items():
+        if target.works and target.node in answering and target.node not in found.drained:
+            targets[unit] = target.node
+    for unit, name in targets.items():
         survey.do(session, calls.txn(Txn([], [Put(f"{MOVES}{unit}", name)])))
-    return list(heirs)
+    return list(targets)
 
 
 def _moves(found: Survey, unit: str, node: str) -> bool:

@@ -41,7 +41,7 @@ To prevent overlapping runs, make the job acquire a lock."""
 
 class _Once(WrapperCommand):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        with _or_cannot_tell():
+        with _errors_as_255():
             return super().parse_args(ctx, args)
 
 
@@ -109,7 +109,7 @@ def once(
     if uninstall is not None:
         _uninstall(session, full_name(uninstall))
         return ExitCode.OK
-    with _or_cannot_tell():
+    with _errors_as_255():
         install = install and full_name(install)
         name = name if name is not None else (install or "").removesuffix(".service")
         if re.fullmatch(r"[\w:.@-]+", name, re.ASCII) is None:
@@ -119,7 +119,7 @@ def once(
     if install is not None:
         _install(session, install, name, every, retries)
         return ExitCode.OK
-    with _or_cannot_tell():
+    with _errors_as_255():
         job = Job(session, name, every * 1000)
         if ended:
             _end(job, f"{os.environ['INVOCATION_ID']}.", _result())
@@ -160,7 +160,7 @@ def _warn(message: str) -> None:
 
 
 @contextmanager
-def _or_cannot_tell() -> Iterator[None]:
+def _errors_as_255() -> Iterator[None]:
     """Convert every error into exit status 255, which systemd treats as a failure, not a skip."""
     try:
         yield

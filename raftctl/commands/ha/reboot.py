@@ -86,7 +86,7 @@ def reboot(
         raise click.UsageError("--window requires --when-needed.")
     host = RebootHost()
     _check(host, when_needed=when_needed)
-    say = partial(say_event, session)
+    say = partial(print_event, session)
     steps = Steps(session, host, partial(ctx.invoke, drain), partial(ctx.invoke, undrain), say)
     why_not = partial(_why_not, host, hours) if when_needed else lambda: None
     if wait is None and when_needed:
@@ -115,7 +115,7 @@ def _why_not(host: RebootHost, hours: Window | None) -> str | None:
     return None
 
 
-def say_event(session: CommandSession, event: str, message: str) -> None:
+def print_event(session: CommandSession, event: str, message: str) -> None:
     if session.json:
         session.printer.json({"event": event, "message": message})
     elif event != "nothing" or session.printer.terminal:  # the timer would fill the journal
@@ -133,16 +133,16 @@ def wait_for_turn(
 ) -> str | None:
     """Repeat `step` until it succeeds, and return None. After `seconds`, return why it has not."""
     end = None if seconds is None else host.monotonic() + seconds
-    said = ""
+    printed = ""
     while True:
         try:
             step()
         except Postponed as reason:
             if end is not None and host.monotonic() >= end:
                 return str(reason)
-            if str(reason) != said:
-                said = str(reason)
-                say("waits", said)
+            if str(reason) != printed:
+                printed = str(reason)
+                say("waits", printed)
         else:
             return None
         host.sleep(pause_s)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from raftctl.commands.ha.reboot import say_event, wait_for_turn
+from raftctl.commands.ha.reboot import print_event, wait_for_turn
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing import ttl
 from raftctl.parsing.options import Command, pass_session
@@ -43,7 +43,7 @@ def restart(session: CommandSession, wait: int | None) -> None:
     if os.geteuid() != 0:
         message = "not permitted: only root can restart a node; use sudo"
         raise Failure(message, ExitCode.NOT_PERMITTED)
-    unit, host, say = _unit(session), RebootHost(), partial(say_event, session)
+    unit, host, say = _unit(session), RebootHost(), partial(print_event, session)
 
     def step() -> None:
         say("restarted", f"{restart_node(session, host, unit)} has restarted and is healthy")

@@ -26,7 +26,7 @@ from raftd.workloads.keys import DISKS
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 
-_LEAST_STOP_S = 4.0
+_MIN_STOP_S = 4.0
 _STEPS = {
     "written": ("Wrote", "Would write"),
     "deleted": ("Deleted", "Would delete"),
@@ -215,7 +215,7 @@ def _about_hosts(
 def _about_settings(plan: Plan, found: Mapping[str, Any]) -> Iterator[str]:
     margins, check = plan.settings.margins_for(plan.names), plan.settings.check
     stop_s = round(margins.term_s - margins.kill_s, 2)
-    if not margins.only_addresses and margins.stop_s is None and stop_s < _LEAST_STOP_S:
+    if not margins.only_addresses and margins.stop_s is None and stop_s < _MIN_STOP_S:
         yield (
             f"this TTL leaves {plan.unit} only {stop_s:g} s to stop in a network partition before"
             " it is killed: omit --ttl for a service that stores data"

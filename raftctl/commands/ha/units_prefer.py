@@ -99,10 +99,8 @@ def _check(session: CommandSession, found: Survey, name: str, nodes: tuple[str, 
         message = f"no host runs {name}, and it is not installed on this host: see `raftctl units`"
         raise Failure(message, ExitCode.NOT_FOUND)
     members = {each["name"] for each in fetch_status(session)["members"]}
-    if strangers := [each for each in nodes if each not in members]:
-        message = (
-            f'member "{strangers[0]}" does not exist: run `raftctl members` to list the members'
-        )
+    if unknown := [each for each in nodes if each not in members]:
+        message = f'member "{unknown[0]}" does not exist: run `raftctl members` to list the members'
         raise Failure(message, ExitCode.NOT_FOUND)
 
 

@@ -178,7 +178,7 @@ def _change(event: Event) -> str:
     return "new" if event["version"] == 1 else "changed"
 
 
-def _change_in_words(event: Event) -> str:
+def _describe_change(event: Event) -> str:
     if event.get("value") is None and event.get("lease"):
         return f"lease {event['lease']} ended"
     return _change(event)
@@ -208,7 +208,7 @@ def _table(printer: Printer, events: list[Event], *, values: bool, base64: bool)
             str(event["revision"]),
             formats.moment(event["time_ms"]) if event["time_ms"] else "-",
             clean(formats.who(event["uid"], event["node"], event.get("client"))),
-            _change_in_words(event),
+            _describe_change(event),
             show(encoding.from_wire(event["key"])),
             show(_value(event) or b""),
         ]

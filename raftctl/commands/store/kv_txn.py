@@ -101,7 +101,7 @@ def txn(session: CommandSession, /, file: str | None, base64: bool, **given: Any
         )
     if not answer["succeeded"]:
         false = [parameters["compare"][number] for number in answer["failed"]]
-        messages = "; ".join(_in_words(each) for each in false)
+        messages = "; ".join(_describe(each) for each in false)
         raise Failure(f"compare failed: {messages}", ExitCode.COMPARE_FAILED)
 
 
@@ -148,7 +148,7 @@ def _number(option: str, text: str) -> int:
     return int(text)
 
 
-def _in_words(compare: dict[str, Any]) -> str:
+def _describe(compare: dict[str, Any]) -> str:
     """Describe a comparison that was false."""
     key = f'"{readable(encoding.from_wire(compare["key"]))}"'
     subject = next(name for name in compare if name not in {"key", "is"})

@@ -35,7 +35,7 @@ from raftd.ha.base.plain_files import names_in, text_of
 from raftd.memory_lock import lock_memory
 
 _PAUSE_S = 0.1
-_PATIENCE_S = 1.0
+_EXIT_TIMEOUT_S = 1.0
 """How long to wait for leftover processes before printing a message about them."""
 _SHORT_S = 0.5
 """raftctl locks its memory only for a command that runs longer than this."""
@@ -71,7 +71,7 @@ def run_locked(lock: AsyncLock, files: Sequence[int], command: Sequence[str]) ->
 
 def _wait_for_others(probe: int, command: str) -> None:
     """Wait until all processes that inherited the lock from the command have exited."""
-    end = time.monotonic() + _PATIENCE_S
+    end = time.monotonic() + _EXIT_TIMEOUT_S
     while time.monotonic() < end:
         with suppress(BlockingIOError):
             fcntl.flock(probe, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -133,20 +133,20 @@ class _Guard:
                 self._send(signal.SIGKILL)
             if self._unexamined:  # a new thread takes over from any thread that hangs
                 try:
-                    _thread.start_new_thread(self._signal_heirs, ())
+                    _thread.start_new_thread(self._signal_inheritors, ())
                 except RuntimeError:  # too many threads: a risk of waiting is better than no signal
-                    self._signal_heirs()
+                    self._signal_inheritors()
             self._is_over.wait(_PAUSE_S)
 
     def _send(self, number: signal.Signals) -> None:
-        """Signal the command now, and queue the other processes for `_signal_heirs`."""
+        """Signal the command now, and queue the other processes for `_signal_inheritors`."""
         if not self._unexamined:
             skipped = {str(self._pid), str(os.getpid()), *self._examining}
             pids = filter(str.isdecimal, names_in("/proc"))
             self._unexamined += [(pid, number) for pid in pids if pid not in skipped]
         _kill(self._pid, number)
 
-    def _signal_heirs(self) -> None:
+    def _signal_inheritors(self) -> None:
         """Signal the queued processes that inherited the lock and that this user may inspect."""
         with suppress(IndexError):  # the queue is empty
             while True:

@@ -189,7 +189,7 @@ def _follow(
 ) -> None:
     held = _held(session)
     if first is not None:
-        _demand_held(held, first, None)
+        _require_in_log(held, first, None)
     else:
         first = _start(session, held, _DEFAULT_COUNT if lines is None else lines, hidden)
     session.printer.end_with_reader()
@@ -213,7 +213,7 @@ def _held(session: CommandSession) -> LogInfo:
     return found
 
 
-def _demand_held(info: LogInfo, index: int, last: int | None) -> None:
+def _require_in_log(info: LogInfo, index: int, last: int | None) -> None:
     """Raises Failure if the log no longer has the entry `index`, or if it is after `last`."""
     if index < info["first_index"] or (last is not None and index > last):
         message = f"no entry {index}: this node's log {log_view.held(info)}"
@@ -226,7 +226,7 @@ def _pages(
     """Yield the requested entries, at most _PAGE at a time."""
     held = _held(session)
     if first is not None:
-        _demand_held(held, first, held["last_index"])
+        _require_in_log(held, first, held["last_index"])
     else:
         lines = _DEFAULT_COUNT if lines is None else lines
         first = _start(session, held, lines, hidden)

@@ -33,7 +33,7 @@ _PLANNED = {
     "removed": "was removed from the voters",
     "new-address": "transferred leadership because its address was changed",
 }
-_HALF_WORKING = {
+_DEGRADED = {
     "wrong-state": "the state of {node} cannot be trusted: {text}",
     "stuck": "{node} could not apply its log entries, and transferred leadership",
     "unreachable": "the other members could not connect to {node}, so it transferred leadership",
@@ -94,8 +94,8 @@ def _stepped_down(records: Records, end: MemberEvent) -> Cause:
     node, reason = end.node, end.reason
     if reason in _PLANNED:
         return Cause(reason, (node,), f"{node} {_PLANNED[reason]}")
-    if reason in _HALF_WORKING:
-        text = _HALF_WORKING[reason].format(node=node, text=end.text)
+    if reason in _DEGRADED:
+        text = _DEGRADED[reason].format(node=node, text=end.text)
         return Cause(reason, (node,), text, f"on {node}: raftctl doctor")
     if reason.startswith("disk"):
         return _disk(records, end)

@@ -15,7 +15,7 @@ from typing import Self
 from rich.console import Console, RenderableType
 
 _INPUT = 0
-_LOOK_INTERVAL = 0.1
+_POLL_INTERVAL = 0.1
 """Seconds between checks of the terminal size."""
 
 
@@ -53,7 +53,7 @@ class Terminal:
                 drawn = size
                 self._console.size = (size[0], size[1] or 24)
                 self._console.update_screen(draw(self._console.size))
-            pause = min(_LOOK_INTERVAL, max(0.0, end - time.monotonic()))
+            pause = min(_POLL_INTERVAL, max(0.0, end - time.monotonic()))
             if select.select(self._inputs, [], [], pause)[0]:
                 keys = os.read(_INPUT, 1024)
                 if not keys or b"q" in keys or keys == b"Q":

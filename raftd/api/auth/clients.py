@@ -16,7 +16,7 @@ from raftd.api.auth import password_hash
 from raftd.api.auth.client_list import CLIENTS, MAX_NAME, PORTS, Client, Port, clients_in, is_name
 from raftd.api.auth.logins import Logins
 from raftd.api.auth.outdated_members import outdated_members
-from raftd.api.auth.publishing import LOOK_INTERVAL, TIMEOUT, set_key
+from raftd.api.auth.publishing import POLL_INTERVAL, TIMEOUT, set_key
 from raftd.api.base.access import DAEMON, PREFIX, Action, Caller, check
 from raftd.api.base.rights import Rights
 from raftd.api.kv.endpoints import Endpoints
@@ -35,7 +35,7 @@ PAUSE = 0.05
 """Seconds between polls of the list while entries are applied. A watch would slow every write."""
 _CLIENTS_PER_PAUSE = 100
 _RETRY_INTERVAL = 0.2
-_PATIENCE = 2.0
+_RELOAD_TIMEOUT = 2.0
 """Seconds for which `authorities` waits for nodes that may just have started."""
 
 
@@ -139,7 +139,7 @@ class Clients:
     async def authorities(self, *, caller: Caller, timeout: float) -> dict[str, str]:
         """Return the CA (PEM) that signs each member's port certificate, or "" if there is none."""
         check(caller, Action.INSPECT)
-        until = trio.current_time() + min(_PATIENCE, timeout / 2)
+        until = trio.current_time() + min(_RELOAD_TIMEOUT, timeout / 2)
         ports = await self._ports(stale=False, timeout=timeout)
         with trio.move_on_at(until):
             while None in ports.values():
@@ -217,7 +217,7 @@ class Clients:
             with suppress(CallFailed):
                 await set_key(self._store, key, msgspec.json.encode(port), stale=is_routine)
                 is_routine = True
-            await trio.sleep(LOOK_INTERVAL if is_routine else _RETRY_INTERVAL)
+            await trio.sleep(POLL_INTERVAL if is_routine else _RETRY_INTERVAL)
 
 
 def _clients_in(rows: dict[bytes, Item]) -> dict[str, Client]:

@@ -13,7 +13,7 @@ import trio
 
 from raftd.errors import Busy
 
-Asker = tuple[str, str]
+Requester = tuple[str, str]
 """The name of an already authenticated client, or else "" and the network of an anonymous one."""
 
 SHARE = 0.75
@@ -21,7 +21,7 @@ SHARE = 0.75
 BURST = 5.0
 """Seconds for which the queue may stay occupied before that counts as an overload."""
 OVERLOAD_WAIT = 1.0
-"""The longest wait in seconds during an overload, except for an asker's first login in the queue.
+"""The longest wait in seconds during an overload, except for a requester's first queued login.
 Clients of the JSON gateway do not send their timeout, and it is often shorter than the node's."""
 _FIRST_ESTIMATE = 0.06
 _SMOOTHING = 1 / 8
@@ -32,14 +32,14 @@ class LoginQueue:
     """Counts the checks that wait or run, and measures how fast they complete."""
 
     def __init__(self) -> None:
-        self._queued: Counter[Asker] = Counter()
+        self._queued: Counter[Requester] = Counter()
         self._check_seconds = _FIRST_ESTIMATE
         """A moving average of the time between two results."""
         self._occupied_since = 0.0
         self._last_result_at = 0.0
 
     async def run(
-        self, asker: Asker, deadline: float, check: Callable[[], Awaitable[bool]]
+        self, requester: Requester, deadline: float, check: Callable[[], Awaitable[bool]]
     ) -> bool:
         """Return the result of `check`, which waits for its turn and is shielded from then on.
 
@@ -47,39 +47,39 @@ class LoginQueue:
         `deadline`. That happens immediately, unless the expected wait turns out to be too short.
         """
         arrived = trio.current_time()
-        patience = SHARE * (deadline - arrived)
+        max_wait = SHARE * (deadline - arrived)
         if not self._queued:
             self._occupied_since = arrived
-        elif self._would_be_late(asker, patience):
+        elif self._would_be_late(requester, max_wait):
             raise Busy(_TOO_MANY)
-        self._queued[asker] += 1
+        self._queued[requester] += 1
         try:
-            with trio.move_on_at(arrived + patience):
+            with trio.move_on_at(arrived + max_wait):
                 is_right = await check()
                 self._measure(arrived)
                 return is_right
             raise Busy(_TOO_MANY)
         finally:
-            self._queued[asker] -= 1
-            if not self._queued[asker]:
-                del self._queued[asker]
+            self._queued[requester] -= 1
+            if not self._queued[requester]:
+                del self._queued[requester]
 
-    def _would_be_late(self, asker: Asker, patience: float) -> bool:
-        if asker in self._queued and trio.current_time() - self._occupied_since > BURST:
-            patience = min(patience, OVERLOAD_WAIT)
-        return (self._checks_before(asker) + 1) * self._check_seconds > patience
+    def _would_be_late(self, requester: Requester, max_wait: float) -> bool:
+        if requester in self._queued and trio.current_time() - self._occupied_since > BURST:
+            max_wait = min(max_wait, OVERLOAD_WAIT)
+        return (self._checks_before(requester) + 1) * self._check_seconds > max_wait
 
-    def _checks_before(self, asker: Asker) -> int:
-        """Estimate how many checks run before a new one of `asker`. Askers are served round-robin,
-        and all anonymous askers share one turn."""
-        own = self._queued[asker]
-        others = [(each[0], count) for each, count in self._queued.items() if each != asker]
+    def _checks_before(self, requester: Requester) -> int:
+        """Estimate how many checks run before a new one of `requester`. Requesters take turns,
+        and all anonymous requesters share one turn."""
+        own = self._queued[requester]
+        others = [(each[0], count) for each, count in self._queued.items() if each != requester]
         clients = [count for client, count in others if client]
-        strangers = [count for client, count in others if not client]
-        if asker[0]:
-            clients.append(sum(strangers))
+        anonymous = [count for client, count in others if not client]
+        if requester[0]:
+            clients.append(sum(anonymous))
         else:
-            own += sum(min(count, own + 1) for count in strangers)
+            own += sum(min(count, own + 1) for count in anonymous)
         return own + sum(min(count, own + 1) for count in clients)
 
     def _measure(self, arrived: float) -> None:

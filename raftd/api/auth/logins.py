@@ -39,7 +39,7 @@ _LONGEST = LIFETIME + 60
 """A token with more seconds left than this got its expiry from a wrong clock."""
 _FORM = re.compile(rb"raftd\.[0-9a-f]{64}")
 _REMEMBERED = 4096
-_SWEPT_AT_ONCE = 200
+_SWEEP_BATCH = 200
 _PORT = Caller(DAEMON.uid)
 """Has the daemon's rights, but queues with clients, because anonymous callers cause its reads."""
 
@@ -61,10 +61,10 @@ def is_token(text: bytes) -> bool:
 class Logins:
     """Issues, looks up and renews tokens. The coroutines raise CallFailed."""
 
-    def __init__(self, node: Node, store: Store, dice: Random | None = None) -> None:
+    def __init__(self, node: Node, store: Store, rng: Random | None = None) -> None:
         self._node = node
         self._clock = node.core.clock
-        self._dice = dice or SystemRandom()
+        self._rng = rng or SystemRandom()
         self._store = store
         self._remembered: dict[bytes, Login] = {}
         """A cache by token, oldest first. Another node may have renewed a token since."""
@@ -86,7 +86,7 @@ class Logins:
         if reason := features.refusal(features.RELEASE_0_3, self._node.feature_level):
             raise Refused(reason, code=Code.NOT_UPGRADED)
         await self._refresh_clock()
-        token = f"raftd.{self._dice.randbytes(32).hex()}".encode()
+        token = f"raftd.{self._rng.randbytes(32).hex()}".encode()
         login = self._starting_now(name, client.stamp)
         value = msgspec.json.encode(login)
         await self._store.put(_key_of(token), value, caller=_PORT, timeout=timeout)
@@ -148,7 +148,7 @@ class Logins:
         after, more = None, self._node.feature_level >= features.RELEASE_0_3
         while more:
             page = await self._store.range(
-                TOKENS, limit=_SWEPT_AT_ONCE, after=after, stale=True, caller=_PORT, timeout=TIMEOUT
+                TOKENS, limit=_SWEEP_BATCH, after=after, stale=True, caller=_PORT, timeout=TIMEOUT
             )
             if page.items or self._remembered:
                 await self._refresh_clock()

@@ -12,7 +12,7 @@ from raftd.node.admin.poll import poll
 from raftd.node.node import Node
 from raftd.state_machine import features
 
-PATIENCE = 2.0
+POLL_TIMEOUT = 2.0
 """Seconds that members have to apply the change and report that."""
 _INTERVAL = 0.1
 
@@ -24,7 +24,7 @@ async def outdated_members(node: Node, client: str, revision: int, deadline: flo
     if node.feature_level >= features.RELEASE_0_4:
         return []
     outdated = set(node.core.state.configuration.joined)
-    until = min(trio.current_time() + PATIENCE, (trio.current_time() + deadline) / 2)
+    until = min(trio.current_time() + POLL_TIMEOUT, (trio.current_time() + deadline) / 2)
     with trio.move_on_at(until):
         async with trio.open_nursery() as nursery:
             for name in sorted(outdated):
@@ -44,7 +44,7 @@ async def _discard_when_applied(node: Node, name: str, revision: int, outdated: 
         if name == node.name:
             applied_index = node.applied_index
         else:
-            report = (await poll(node.peers, [name], PATIENCE)).get(name)
+            report = (await poll(node.peers, [name], POLL_TIMEOUT)).get(name)
             applied_index = report.applied_index if report else 0
         if applied_index >= revision:
             outdated.discard(name)

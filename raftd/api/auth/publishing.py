@@ -22,7 +22,7 @@ from raftd.workloads import keys
 DRAINED, BOOTS = keys.DRAINED.encode(), keys.BOOTS.encode()
 TIMEOUT = 5.0
 RETRY_INTERVAL = 1.0
-LOOK_INTERVAL = 10.0
+POLL_INTERVAL = 10.0
 """Seconds between checks that restore a key if somebody else has changed it."""
 
 
@@ -43,7 +43,7 @@ async def publish_node(
             await trio.sleep(RETRY_INTERVAL)
             continue
         boot = None
-        with trio.move_on_after(LOOK_INTERVAL) as pause:
+        with trio.move_on_after(POLL_INTERVAL) as pause:
             if drained == node.core.disk.standing.drained:
                 await node.leadership.drain_changed.park()
         is_routine = pause.cancelled_caught

@@ -58,14 +58,14 @@ class RecentLogins:
         self._first_checks: WeakValueDictionary[Hashable, trio.Lock] = WeakValueDictionary()
 
     @asynccontextmanager
-    async def after_first_check(self, source: Source, asker: Hashable) -> AsyncIterator[None]:
-        """While `source` has no entry, admit one login of `asker` at a time.
+    async def after_first_check(self, source: Source, requester: Hashable) -> AsyncIterator[None]:
+        """While `source` has no entry, admit one login of `requester` at a time.
 
         A burst of logins with one password then needs one check, and one place in the queue."""
         if source in self._entries:
             yield
         else:
-            async with self._first_checks.setdefault((source, asker), trio.Lock()):
+            async with self._first_checks.setdefault((source, requester), trio.Lock()):
                 yield
 
     def find(self, source: Source, password: str) -> Verified | None:

@@ -201,7 +201,7 @@ def check_query(caller: Caller, query: Query) -> None:
             _check_transaction(caller, query)
         case queries.History():
             check(caller, Action.READ, query.key, prefix=query.prefix)
-        case queries.Past():
+        case queries.ReadAt():
             for _, read in query.reads:
                 check_query(caller, read)
         case _:

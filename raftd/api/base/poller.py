@@ -62,7 +62,7 @@ class Poller:
         self._scheduler = scheduler
         self.soon = scheduler.soon
         self._waiting: Turns[Waiting] = Turns()
-        self._gives_turns = False
+        self._is_dispatching = False
         self._left = _CALLS_PER_TURN
         """Calls that may still start in this turn of the event loop."""
         self.time = TimeSlice()
@@ -83,7 +83,7 @@ class Poller:
 
     def _has_input(self, source: Source) -> None:
         """Start the source's calls immediately, or queue the source if this turn is used up."""
-        if not self._gives_turns:
+        if not self._is_dispatching:
             self._begin_turn()
         elif self._left <= 0 or self.time.is_over():
             if not self.wait_turn(source):
@@ -93,13 +93,13 @@ class Poller:
 
     def _begin_turn(self) -> None:
         # Schedule this first, so that the work that calls defer runs once, after all turns.
-        self._gives_turns, self.time = True, TimeSlice()
-        self._scheduler.soon(self._give_turns)
+        self._is_dispatching, self.time = True, TimeSlice()
+        self._scheduler.soon(self._run_turns)
 
     def wait_turn(self, source: Waiting) -> bool:
         """Give `source` a turn soon. Returns False if it is already waiting for one."""
         is_new = self._waiting.add(source)
-        if not self._gives_turns:
+        if not self._is_dispatching:
             self._begin_turn()
         return is_new
 
@@ -157,19 +157,19 @@ class Poller:
             self._check_later()
         self._checked.add(source)
 
-    def _give_turns(self) -> None:
+    def _run_turns(self) -> None:
         self._task_seconds = 0.0
         while self._waiting and self._left > 0 and not self.time.is_over():
             self._left -= self._waiting.next().take_turn() or 1
-        self._gives_turns = bool(self._waiting)
+        self._is_dispatching = bool(self._waiting)
         if self._waiting:
-            self._scheduler.next(self._give_more_turns)
+            self._scheduler.next(self._run_more_turns)
         else:
             self._left = _CALLS_PER_TURN
 
-    def _give_more_turns(self) -> None:
+    def _run_more_turns(self) -> None:
         self._left, self.time = _CALLS_PER_TURN, TimeSlice()
-        self._give_turns()
+        self._run_turns()
 
     def _check_later(self) -> None:
         self._scheduler.at(trio.current_time() + _CHECK_SECONDS, self._check)

@@ -24,7 +24,7 @@ from raftd.workloads import keys
 
 MEMBERS = keys.ETCD_MEMBERS.encode()
 _NEW_SECONDS = 10.0
-_PATIENCE = 0.5
+_WAIT_TIMEOUT = 0.5
 """Seconds that a newly started node waits for the URLs of the others. Clients cache the first list
 for minutes."""
 
@@ -159,9 +159,9 @@ class Endpoints:
         check_member(self._node)
         is_new = self.report(caller=caller).uptime_ms < _NEW_SECONDS * 1000
         found = await self._members(timeout)
-        with trio.move_on_after(_PATIENCE):
+        with trio.move_on_after(_WAIT_TIMEOUT):
             while is_new and not all(each.urls for each in found):
-                await trio.sleep(_PATIENCE / 10)
+                await trio.sleep(_WAIT_TIMEOUT / 10)
                 found = await self._members(timeout)
         return found
 

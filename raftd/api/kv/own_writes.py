@@ -10,7 +10,7 @@ from raftd.api.base.access import DAEMON, Caller
 from raftd.node.node import Node
 from raftd.node.requests.lanes import Floor
 
-PATIENCE = 0.5
+APPLY_TIMEOUT = 0.5
 """Seconds after a write for which a local user's stale read waits. It must work without a quorum,
 whereas a remote client can ask another node."""
 
@@ -37,5 +37,5 @@ class OwnWrites:
         if caller.client:
             return Floor(self._revision)
         now = self._node.core.scheduler.now
-        until = min(self._time + PATIENCE, now + timeout / 2)
+        until = min(self._time + APPLY_TIMEOUT, now + timeout / 2)
         return Floor(self._revision, until) if now < until else None

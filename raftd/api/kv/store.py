@@ -28,7 +28,7 @@ from raftd.scheduler.future import Future
 from raftd.state_machine.kv import commands, outcome, queries
 from raftd.state_machine.kv.commands import BaseCommand, Changed, Decided, Read, Txn
 from raftd.state_machine.kv.outcome import Outcome
-from raftd.state_machine.kv.queries import Events, Item, Items, Pages, Past, Query, Trimmed
+from raftd.state_machine.kv.queries import Events, Item, Items, Pages, Query, ReadAt, Trimmed
 from raftd.state_machine.kv.schema import last_event_id
 
 T = TypeVar("T")
@@ -63,7 +63,7 @@ class Store:
         applied = self.propose(txn, caller=caller, timeout=timeout)
         done: Future[Outcome] = Future()
         deadline = trio.current_time() + timeout
-        applied.when_done(partial(self._read_what_it_has_read, caller, txn, deadline, done))
+        applied.when_done(partial(self._fetch_txn_reads, caller, txn, deadline, done))
         return PendingResult(done, _itself)
 
     def get(
@@ -79,7 +79,7 @@ class Store:
         node's applied state. Fails with Trimmed if `revision` is no longer in the history."""
         if revision is None:
             return self.read(commands.Get(key), _first, stale=stale, caller=caller, timeout=timeout)
-        return self._past(
+        return self._read_at(
             commands.Get(key), revision, _first_of, stale=stale, caller=caller, timeout=timeout
         )
 
@@ -101,7 +101,7 @@ class Store:
             return self.read(
                 query, queries.decode_items, stale=stale, caller=caller, timeout=timeout
             )
-        return self._past(query, revision, _itself, stale=stale, caller=caller, timeout=timeout)
+        return self._read_at(query, revision, _itself, stale=stale, caller=caller, timeout=timeout)
 
     def history(
         self,
@@ -144,7 +144,7 @@ class Store:
         self.own_writes.answered(result.revision)
         return result
 
-    def _read_what_it_has_read(
+    def _fetch_txn_reads(
         self,
         caller: Caller,
         txn: Txn,
@@ -181,7 +181,7 @@ class Store:
         )
         return PendingResult(read, decode)
 
-    def _past(
+    def _read_at(
         self,
         read: Read,
         revision: int,
@@ -194,7 +194,7 @@ class Store:
         """Read at a past revision. If this node has applied it, no other node is asked."""
         within("revision", revision)
         return self.read(
-            Past(False, ((last_event_id(revision), read),)),
+            ReadAt(False, ((last_event_id(revision), read),)),
             lambda answer: decode(_page(answer, revision)),
             stale=stale or self._node.applied_index >= revision,
             caller=caller,
@@ -209,7 +209,7 @@ class _Reading(msgspec.Struct, frozen=True):
     caller: Caller
     txn: Txn
     decided: Decided
-    query: Past
+    query: ReadAt
     deadline: float
     done: Future[Outcome]
 

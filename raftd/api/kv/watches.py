@@ -31,15 +31,15 @@ from raftd.api.base.access import (
     check,
 )
 from raftd.api.base.limits import within
-from raftd.api.kv.audience import MAX_PASSED_BYTES, Audience, Watched
 from raftd.api.kv.revisions import Change, Encode, Encoded, Revisions, changes_in, unchanged
 from raftd.api.kv.store import decode_answer
+from raftd.api.kv.watch_index import MAX_PASSED_BYTES, Watched, WatchIndex
 from raftd.errors import CallFailed, Code, Refused, Trimmed
 from raftd.node.node import Node
 from raftd.node.requests.lanes import Lane, Reader
-from raftd.scheduler.crowd import Crowd, Signal
 from raftd.scheduler.future import Future
 from raftd.scheduler.thread_limit import ThreadLimit
+from raftd.scheduler.wake_queue import Signal, WakeQueue
 from raftd.state_machine.kv import commands, selecting
 from raftd.state_machine.kv.queries import Followed, Following, Keys, Latest, Queue, Scope, Touched
 
@@ -67,15 +67,15 @@ def reader_of(caller: Caller) -> Reader:
 class Watches:
     def __init__(self, node: Node) -> None:
         self._node = node
-        self._watches: Audience[Watch] = Audience()
+        self._watches: WatchIndex[Watch] = WatchIndex()
         self.reporting: dict[Watch, None] = {}
         """Watchers that have asked for their progress."""
         self._revisions = Revisions()
         self._pages: dict[tuple[Following, Encode], tuple[Future[Page], list[Signal]]] = {}
         """The pages that are being read, each with the watchers that wait for it."""
         self._encoding = ThreadLimit(node.core.scheduler, 1)
-        self.crowd = Crowd(node.core.scheduler)
-        self._is_looking = False
+        self.wakeups = WakeQueue(node.core.scheduler)
+        self._is_polling = False
         self.seen = 0
         """Every waiting watcher has received, or was woken for, all changes up to this revision."""
 
@@ -131,7 +131,7 @@ class Watches:
             scheduler = self._node.core.scheduler
             self._pages[query, encode] = scheduler.in_task(make, failures=(Exception,)), []
         page, waiting = self._pages[query, encode]
-        waiting.append(is_read := Signal(self.crowd))
+        waiting.append(is_read := Signal(self.wakeups))
         await is_read.wait()
         return await page
 
@@ -144,16 +144,16 @@ class Watches:
 
     def add(self, watch: Watch) -> None:
         self._watches.add(watch)
-        if not self._is_looking:
-            self._is_looking = True
+        if not self._is_polling:
+            self._is_polling = True
             self.seen = self._node.applied_index
-            self._node.core.scheduler.in_task(self._look)
+            self._node.core.scheduler.in_task(self._poll)
 
     def remove(self, watch: Watch) -> None:
         self._watches.remove(watch)
         self.reporting.pop(watch, None)
 
-    async def _look(self) -> None:
+    async def _poll(self) -> None:
         """Read new changes and pass them on, as long as anybody watches."""
         while self._watches:
             self.reporting = {watch: None for watch in self.reporting if not watch.report()}
@@ -161,8 +161,8 @@ class Watches:
                 await self._node.core.progressed.park()
                 continue
             try:
-                if len(self._watches) > FEW_WATCHED or not await self._pass_on_few():
-                    await self._pass_on_many()
+                if len(self._watches) > FEW_WATCHED or not await self._deliver_small():
+                    await self._deliver_large()
             except Trimmed as error:
                 self._skip_to(error.first)
             except CallFailed as error:
@@ -170,7 +170,7 @@ class Watches:
                     self._skip_to(self._node.applied_index)
                 else:  # the state cannot be read now
                     await trio.sleep(RETRY_INTERVAL)
-        self._is_looking = False
+        self._is_polling = False
 
     def _skip_to(self, revision: int) -> None:
         """Skip to `revision`, and wake all watchers to read the skipped changes themselves."""
@@ -178,16 +178,16 @@ class Watches:
         for watch in self._watches:
             watch.wake()
 
-    async def _pass_on_few(self) -> bool:
+    async def _deliver_small(self) -> bool:
         """Deliver new changes with one quick read. Returns False if there are too many."""
         found: Followed = await self.read(Latest(self.seen))
         if found.last <= self.seen:
             return False
-        if not self._pass_on(found) and self._node.applier.has_sessions:
+        if not self._deliver(found) and self._node.applier.has_sessions:
             await trio.sleep(UNWATCHED_PAUSE)
         return True
 
-    async def _pass_on_many(self) -> None:
+    async def _deliver_large(self) -> None:
         await trio.sleep(PAUSE)
         touched: Keys = await self.read(Touched(self.seen))
         scopes = self._watches.scopes(touched.keys)
@@ -195,15 +195,15 @@ class Watches:
         if not scopes:
             self.seen = touched.last
         while self.seen < touched.last:
-            self._pass_on(await self._news(previous))
+            self._deliver(await self._read_new(previous))
 
-    async def _news(self, previous: bool) -> Any:
+    async def _read_new(self, previous: bool) -> Any:
         if previous:
             with suppress(Refused):  # too large: watchers that want previous values read them
                 return await self.read(Following(b"", True, self.seen, None, MAX_PASSED_BYTES))
         return await self.read(Following(b"", True, self.seen))
 
-    def _pass_on(self, found: Followed) -> bool:
+    def _deliver(self, found: Followed) -> bool:
         """Deliver changes, and return whether anybody watches them. This must not await: a waiting
         watcher has everything up to `seen`."""
         self.seen = found.last
@@ -239,12 +239,12 @@ class Watch:
         """The watcher wants a notification once it has received everything up to this revision."""
         self._position = position
         """All changes up to this revision have been read."""
-        self._told = position
+        self._delivered = position
         """The last revision that the watcher has received."""
         self._changes: deque[Encoded] = deque()
         self._current: Encoded | None = None
         """What the watcher is sending. Others can share it while it is kept here."""
-        self._news: Signal | None = None
+        self._wakeup: Signal | None = None
         """Set to end the current wait for changes. None while `next` is not waiting."""
 
     def __enter__(self) -> Self:
@@ -260,13 +260,13 @@ class Watch:
         self._watches.remove(self)
 
     def wake(self) -> None:
-        if self._news is not None:
-            self._news.set()
+        if self._wakeup is not None:
+            self._wakeup.set()
 
     @property
     def progress(self) -> int:
         """While `next` waits, the revision up to which all changes were delivered; else 0."""
-        return 0 if self._news is None or self._news.is_set() else self._watches.seen
+        return 0 if self._wakeup is None or self._wakeup.is_set() else self._watches.seen
 
     def report_at(self, revision: int) -> None:
         """Notify the watcher as soon as it has received all changes up to `revision`. `next` then
@@ -280,22 +280,22 @@ class Watch:
         seen = self._watches.seen
         if seen < self._asked:
             return False
-        if self._news is not None and not self._news.is_set():
+        if self._wakeup is not None and not self._wakeup.is_set():
             self._position = max(self._position, seen)
-            self._news.set()
+            self._wakeup.set()
         return True
 
     def pass_on(self, first: int, last: int, encoded: list[Any] | None) -> None:
         """Offer the new revisions `first` to `last` to a waiting watcher. If they are not encoded,
         cannot be sent now, or were partly read already, wake `next` to read them instead."""
-        if self._news is None or self._news.is_set():
+        if self._wakeup is None or self._wakeup.is_set():
             return  # it reads anyway
         if self._position < first:
             self._position = first - 1  # there was no change for it before
             if encoded and self._send_now is not None and self._send_now(encoded):
-                self._position = self._told = last
+                self._position = self._delivered = last
                 return
-        self._news.set()
+        self._wakeup.set()
 
     async def next(self) -> Any:
         """Return the next revision with changes, or a progress notification after an idle period.
@@ -308,12 +308,12 @@ class Watch:
             await self._read()
             if self._changes:
                 break
-            is_asked = self._told < self._asked <= self._position
-            if not is_asked and await self._has_news():
+            is_asked = self._delivered < self._asked <= self._position
+            if not is_asked and await self._wait_for_change():
                 continue
             # Nobody has woken this one, so there was no change for it up to there.
             self._position = max(self._position, self._watches.seen)
-            if self._position > self._told:
+            if self._position > self._delivered:
                 self._changes.append(Encoded(self._position, self.encode(Change(self._position))))
         return self._take()
 
@@ -323,18 +323,18 @@ class Watch:
 
     def _take(self) -> Any:
         change = self._current = self._changes.popleft()
-        self._told = change.revision
+        self._delivered = change.revision
         return change.data
 
-    async def _has_news(self) -> bool:
+    async def _wait_for_change(self) -> bool:
         """Wait up to PROGRESS_INTERVAL to be woken, and return whether that happened."""
-        self._news = news = Signal(self._watches.crowd)
+        self._wakeup = wakeup = Signal(self._watches.wakeups)
         try:
             with trio.move_on_after(PROGRESS_INTERVAL):
-                await news.wait()
-            return news.is_set()  # maybe at the very end of the wait
+                await wakeup.wait()
+            return wakeup.is_set()  # maybe at the very end of the wait
         finally:
-            self._news = None
+            self._wakeup = None
 
     async def _read(self) -> None:
         """Read the next changes, if any. One page may cover only part of the history."""

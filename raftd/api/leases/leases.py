@@ -74,9 +74,9 @@ class Leases:
         self._is_stopping = False
 
     @property
-    def least_ttl_ms(self) -> int:
+    def min_ttl_ms(self) -> int:
         """The minimum TTL, which lets a lease survive an election with a split vote."""
-        return ttls.least_ms(self._election_ms)
+        return ttls.min_ms(self._election_ms)
 
     @property
     def _election_ms(self) -> int:
@@ -85,10 +85,10 @@ class Leases:
     # ---- single leases
 
     async def grant(self, ttl_ms: int, *, caller: Caller, timeout: float) -> LeaseValidity:
-        """Grant a lease. A TTL below `least_ttl_ms` is raised to that. Raises CallFailed."""
+        """Grant a lease. A TTL below `min_ttl_ms` is raised to that. Raises CallFailed."""
         if not 0 < ttl_ms <= MAX_TTL_MS:
             raise Invalid(f"the TTL of a lease must be between 1 and {MAX_TTL_MS} ms")
-        return await self._grant_new(LeaseGrant(max(ttl_ms, self.least_ttl_ms)), caller, timeout)
+        return await self._grant_new(LeaseGrant(max(ttl_ms, self.min_ttl_ms)), caller, timeout)
 
     async def _grant_new(self, grant: LeaseGrant, caller: Caller, timeout: float) -> LeaseValidity:
         deadline = trio.current_time() + timeout
@@ -104,7 +104,7 @@ class Leases:
         self, lease: int, ttl_ms: int, *, caller: Caller, timeout: float
     ) -> LeaseValidity:
         """Grant a lease with the ID `lease`. With 0, the ID is the revision of the grant."""
-        return await self._grant(LeaseGrant(max(ttl_ms, self.least_ttl_ms), lease), caller, timeout)
+        return await self._grant(LeaseGrant(max(ttl_ms, self.min_ttl_ms), lease), caller, timeout)
 
     async def _grant(self, grant: LeaseGrant, caller: Caller, timeout: float) -> LeaseValidity:
         sent = self._renewer.boot_clock()
@@ -255,18 +255,18 @@ class Leases:
             elif self._renewer.sessions.get(held.id) is session:
                 del self._renewer.sessions[held.id]
                 if has_left() and not (keep or self._is_stopping):
-                    self._give_back(held, caller)
+                    self._revoke_later(held, caller)
 
     def _session_grant(self, ttl_ms: int | None, reserve_ms: int) -> LeaseGrant:
         """Return the command that grants the lease of a new session. Raises Invalid."""
         is_direct = self._node.feature_level >= SessionGrant.feature_level
         if ttl_ms is None:
-            ttl_ms = max(SESSION_TTL_MS, self.least_ttl_ms)
+            ttl_ms = max(SESSION_TTL_MS, self.min_ttl_ms)
         else:
             ttls.check_session(ttl_ms, reserve_ms, 0 if is_direct else self._election_ms)
         return SessionGrant(ttl_ms) if is_direct and ttl_ms <= LONG_TTL_MS else LeaseGrant(ttl_ms)
 
-    def _give_back(self, held: LeaseValidity, caller: Caller) -> None:
+    def _revoke_later(self, held: LeaseValidity, caller: Caller) -> None:
         """Revoke the lease in the background. If that fails, the lease expires."""
         self._store.change(LeaseRevoke((held.id,)), caller=caller, timeout=held.ttl_ms / 1000)
 
@@ -281,7 +281,7 @@ class Leases:
         """Resume the sessions whose files an earlier daemon process has left locked. Until its
         lease has been read, each session is renewed through the leader, which is always safe."""
         for lease in await self._on_disk(self.files.find):
-            session = self._renewer.begin(LeaseValidity(lease, self.least_ttl_ms, 0))
+            session = self._renewer.begin(LeaseValidity(lease, self.min_ttl_ms, 0))
             session.wants_lock = True
             self._node.core.scheduler.in_task(self._read_times, session)
             self._node.core.scheduler.in_task(self._keep_while_file_locked, session, DAEMON)
@@ -302,7 +302,7 @@ class Leases:
                 return  # the next daemon process continues
             if not is_locked and self._renewer.sessions.get(session.id) is session:
                 del self._renewer.sessions[session.id]
-                self._give_back(session.held, caller)
+                self._revoke_later(session.held, caller)
                 break
             await trio.sleep(FILE_INTERVAL)
         if current not in {None, session}:
@@ -320,8 +320,8 @@ class Leases:
         if found.closed:
             raise LeaseLost(lease, found.closed)
         session = Session(LeaseValidity(lease, found.ttl_ms, 0))
-        is_in_doubt = waiters.is_in_doubt(self._node, session)
-        if is_in_doubt and await waiters.stuck_waiters(self._node, [session]):
+        may_be_stuck = waiters.may_be_stuck(self._node, session)
+        if may_be_stuck and await waiters.stuck_waiters(self._node, [session]):
             raise Busy(self._node.lag.reason)
         return await self._renew(found, caller, deadline, grace=False)
 

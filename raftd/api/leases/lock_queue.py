@@ -32,7 +32,7 @@ class LockQueue:
 
     def add(self, session: Session, token: int, holders: int) -> None:
         self.sessions[session] = token, holders
-        self._tell(session, token, holders)
+        self._notify(session, token, holders)
 
     def stop(self) -> None:
         self._scope.cancel()
@@ -42,24 +42,24 @@ class LockQueue:
         with self._scope:
             while True:
                 try:
-                    await self._look()
+                    await self._poll()
                 except CallFailed:
                     await trio.sleep(RETRY_INTERVAL)
 
-    async def _look(self) -> None:
+    async def _poll(self) -> None:
         """Read the queue, notify the sessions, and wait for the next change. The read may be stale,
         so the wait starts at the revision that was read. Raises CallFailed."""
         found: Queued = await self._watches.read(Queue(self._lock))
         if found.applied_index >= self._applied_index:  # or a snapshot has set the state back
             self._applied_index, self._places = found.applied_index, _places(found)
             for session, (token, holders) in self.sessions.items():
-                self._tell(session, token, holders)
+                self._notify(session, token, holders)
         keys, after = self._lock + b"/", found.applied_index
         with self._watches.watch(keys, prefix=True, after=after, caller=DAEMON) as watch:
             while not (await watch.next()).events:
                 pass
 
-    def _tell(self, session: Session, token: int, holders: int) -> None:
+    def _notify(self, session: Session, token: int, holders: int) -> None:
         created, before, allowed = self._places.get(session.id, (0, 0, 0))
         known = session.place
         if created != token:

@@ -32,11 +32,11 @@ class TimeLeft(msgspec.Struct, frozen=True):
 class RemoteLeases:
     """All calls raise CallFailed."""
 
-    def __init__(self, node: Node, leases: Leases, intervals: Intervals, dice: Random) -> None:
+    def __init__(self, node: Node, leases: Leases, intervals: Intervals, rng: Random) -> None:
         self._node = node
         self._leases = leases
         self._check_level = intervals.check_level
-        self._dice = dice
+        self._rng = rng
 
     async def grant(
         self, ttl_ms: int, lease: int = 0, *, caller: Caller, timeout: float
@@ -44,7 +44,7 @@ class RemoteLeases:
         """Grant a lease with the ID `lease`, or with a random ID if that is 0."""
         self._check_level()
         within("ttl_ms", ttl_ms, 1, MAX_TTL_MS)
-        lease = lease or self._dice.getrandbits(52) | _ID_BITS
+        lease = lease or self._rng.getrandbits(52) | _ID_BITS
         return await self._leases.grant_as(lease, ttl_ms, caller=caller, timeout=timeout)
 
     async def time_to_live(

@@ -17,7 +17,7 @@ from raftd.node.core import Core
 from raftd.scheduler.future import Future
 from raftd.wire.client_messages import KeepAliveResponse
 
-PATIENCE_TICKS = 5
+RETRY_TICKS = 5
 """Ticks after which an unanswered attempt is repeated. This interval doubles each time."""
 ATTEMPT_TIMEOUT = 10.0
 """The timeout of one attempt, in seconds."""
@@ -48,17 +48,17 @@ class Renewal:
 
         Raises Refused, and NoQuorum at the deadline. The leader may have received an attempt even
         then, but nobody may rely on that."""
-        patience = PATIENCE_TICKS * self._tick
+        retry_after = RETRY_TICKS * self._tick
         while True:
             now, sent = trio.current_time(), self._boot_clock()
             attempt = self._latest = self._send(min(ATTEMPT_TIMEOUT, max(0.0, deadline - now)))
             attempt.when_done(partial(self._finished, sent))
             if not attempt.is_done:
-                await self._wait(min(deadline, now + patience))
+                await self._wait(min(deadline, now + retry_after))
             if attempt.is_done:
                 await self._wait(min(deadline, trio.current_time() + self._tick / 2))
-            elif trio.current_time() >= now + patience:
-                patience *= 2
+            elif trio.current_time() >= now + retry_after:
+                retry_after *= 2
             if self._outcome.is_done:
                 return self._outcome.result()
             if trio.current_time() >= deadline:

@@ -28,9 +28,9 @@ LAST_TIMEOUT = 1.0
 """Seconds that the last keep-alive before a stop may take."""
 MAX_SLEEP = 1.0
 """The most seconds between two checks, because trio's clock stops while the host is suspended."""
-TOLD_INTERVAL = 0.02
+NOTIFY_DELAY = 0.02
 """Seconds that a stopping node allows for sending the result to its clients."""
-TOLD_AT_ONCE = 128
+NOTIFY_BATCH = 128
 """How many sessions are notified of a response in one turn of the event loop."""
 GONE = "it has expired or was revoked"
 
@@ -68,7 +68,7 @@ class SessionRenewer:
         self._graced_until = math.inf
         if self.sessions:
             await self._keep_now([*self.sessions.values()])
-            await trio.sleep(TOLD_INTERVAL)
+            await trio.sleep(NOTIFY_DELAY)
 
     async def _prepare_for_pause(self) -> None:
         """Renew all direct leases with the grace period, because another voter is about to stop.
@@ -105,10 +105,10 @@ class SessionRenewer:
         waits for the check of sessions that may be stuck waiters."""
         groups: dict[tuple[bool, bool], list[Session]] = {}
         for each in due:
-            key = each.is_direct, waiters.is_in_doubt(self._node, each)
+            key = each.is_direct, waiters.may_be_stuck(self._node, each)
             groups.setdefault(key, []).append(each)
-        for (_, is_in_doubt), group in groups.items():
-            yield partial(self._keep_unless_waiting if is_in_doubt else self._keep_alive, group)
+        for (_, may_be_stuck), group in groups.items():
+            yield partial(self._keep_unless_waiting if may_be_stuck else self._keep_alive, group)
 
     async def _keep_unless_waiting(self, sessions: Sequence[Session]) -> None:
         waiting = await waiters.stuck_waiters(self._node, sessions)
@@ -132,7 +132,7 @@ class SessionRenewer:
         else:
             answer = self._node.leases.keep_alive(ids, ANSWER_TIMEOUT)
         with suppress(CallFailed):  # silence is not a loss
-            await self._tell(ids, sent, GRACE if has_grace else 0, lost_in(await answer))
+            await self._notify(ids, sent, GRACE if has_grace else 0, lost_in(await answer))
             self._skip_idle_ticks()
 
     def _skip_idle_ticks(self) -> None:
@@ -143,7 +143,7 @@ class SessionRenewer:
         if 0 < left < MAX_SLEEP:
             self._pause.deadline = max(self._pause.deadline, _deadline(left))
 
-    async def _tell(
+    async def _notify(
         self, ids: Sequence[int], sent: float, grace: float, lost: Mapping[int, str]
     ) -> None:
         """Notify the sessions in batches, because each notification wakes a task."""
@@ -152,7 +152,7 @@ class SessionRenewer:
                 self.lose(id_, lost[id_])
             elif id_ in self.sessions:
                 self.sessions[id_].renew(sent, grace)
-            if count % TOLD_AT_ONCE == 0:
+            if count % NOTIFY_BATCH == 0:
                 await trio.lowlevel.checkpoint()
 
     def lose(self, lease: int, reason: str) -> None:

@@ -61,7 +61,7 @@ class Session:
         self.wants_lock = False
         """Whether the session has queued for a lock, or may have. True before `place` is known."""
         self._lost: str | None = None
-        self._news = trio.Event()
+        self._updated = trio.Event()
 
     @property
     def id(self) -> int:
@@ -77,10 +77,10 @@ class Session:
 
     async def next(self) -> LeaseValidity:
         """Wait until the session has changed since the last call. Raises LeaseLost."""
-        await self._news.wait()
+        await self._updated.wait()
         if self._lost is not None:
             raise LeaseLost(self.id, self._lost)
-        self._news = trio.Event()
+        self._updated = trio.Event()
         return self.held
 
     @property
@@ -97,13 +97,13 @@ class Session:
         )
         if held.until_ms > self.held.until_ms:  # answers may overtake each other
             self.held = held
-            self._news.set()
+            self._updated.set()
 
     def move(self, place: Place) -> None:
         if place != self.place:
             self.place = place
-            self._news.set()
+            self._updated.set()
 
     def lose(self, reason: str) -> None:
         self._lost = reason
-        self._news.set()
+        self._updated.set()

@@ -1,4 +1,4 @@
-"""Which TTLs the election timeouts support: `least_ms` and `check_session`.
+"""Which TTLs the election timeouts support: `min_ms` and `check_session`.
 
 Unless a lease is direct, nobody keeps it alive while there is no leader. `election_ms` is the
 longest election timeout, and an election with a split vote takes two of them. It is 0 for a direct
@@ -14,7 +14,7 @@ from raftd.node.requests.lease_times import LONG_TTL_MS, tick
 MIN_TTL_MS = 1000
 
 
-def least_ms(election_ms: int) -> int:
+def min_ms(election_ms: int) -> int:
     """Return the minimum TTL of any lease."""
     return max(MIN_TTL_MS, 3 * election_ms + min(1000, election_ms // 2))
 
@@ -60,4 +60,4 @@ def _fits(ttl_ms: int, reserve_ms: int, election_ms: int) -> bool:
     """Return whether a session survives an election with `reserve_ms` to spare. When the leader
     fails, a keep-alive may be one tick overdue, and the next leader may need a tick to respond."""
     silence_ms = round(ttl_ms / PART + 2000 * tick(ttl_ms)) + 2 * election_ms
-    return ttl_ms >= max(least_ms(election_ms), silence_ms + reserve_ms)
+    return ttl_ms >= max(min_ms(election_ms), silence_ms + reserve_ms)

@@ -17,7 +17,7 @@ from raftd.state_machine.kv import queries
 from raftd.state_machine.kv.queries import Claim, Claims
 
 
-def is_in_doubt(node: Node, session: Session) -> bool:
+def may_be_stuck(node: Node, session: Session) -> bool:
     """Return whether `stuck_waiters` has to decide about this session."""
     is_holder = session.place is not None and not session.place.before
     return node.lag.seconds * 1000 >= session.held.ttl_ms and not is_holder

@@ -34,7 +34,7 @@ def assess(state: View, now: float, change: Change) -> ChangeReport:
     answers = _answers(state, now)
     before = _quorum(members, answers)
     report = ChangeReport(before, before)
-    refused = membership.under_way(state)
+    refused = membership.why_busy(state)
     if refused is not None:
         return msgspec.structs.replace(report, refused=f"{refused}: one change at a time")
     try:

@@ -44,7 +44,7 @@ class Checks:
         self._interval = core.settings.check_interval
         self._peers = peers
         self._status = status
-        self._said: tuple[int, ...] = ()
+        self._logged: tuple[int, ...] = ()
         """The last disagreement that was logged: the check's index, then the hashes."""
         self._answering: set[str] = set()
         """The members that responded last time. While a member is down, the others are asked for
@@ -155,8 +155,8 @@ class Checks:
         value, count = values.most_common(1)[0]
         if count >= quorum.size(voters):
             return value
-        if len(values) > 1 and (index, *values) != self._said:
-            self._said = (index, *values)
+        if len(values) > 1 and (index, *values) != self._logged:
+            self._logged = (index, *values)
             log.critical(
                 "the nodes have different states at entry %d, and no majority agrees: %s",
                 index,

@@ -15,9 +15,9 @@ from raftd.raft.state import LEADER, Role
 from raftd.scheduler.raw_clock import monotonic_time
 from raftd.workloads.clocks import Bounds, majority_bounds
 
-_LOOK_INTERVAL = 1.0
+_POLL_INTERVAL = 1.0
 """Seconds between two checks whether the leader's comparison is out of date."""
-_LEAST_TIMEOUT = 1.0
+_MIN_TIMEOUT = 1.0
 """Seconds to wait for the voters, unless half an election timeout is longer."""
 
 
@@ -27,7 +27,7 @@ async def compare_clocks(core: Core, peers: Peers) -> None:
         while not _needs_the_time(core):
             await core.roles_changed.park()
         await refresh(core, peers)
-        with trio.move_on_after(_LOOK_INTERVAL):
+        with trio.move_on_after(_POLL_INTERVAL):
             await core.roles_changed.park()
 
 
@@ -72,7 +72,7 @@ async def _compare(core: Core, peers: Peers) -> None:
     reports = await poll(
         peers,
         [each for each in voters if each != name],
-        max(_LEAST_TIMEOUT, core.settings.raft.election_timeout[0] / 2),
+        max(_MIN_TIMEOUT, core.settings.raft.election_timeout[0] / 2),
         is_enough=lambda reports: is_agreement(offsets(reports)),
     )
     core.clock.update(offsets(reports))

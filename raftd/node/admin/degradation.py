@@ -108,7 +108,7 @@ class Degradation:
         while True:
             await self._next_check()
             if self._may_step_down and self._health.is_stalled:
-                await self._leave_hung_disk()
+                await self._resign_if_hung()
 
     async def _watch_speed(self) -> None:
         while True:
@@ -130,7 +130,7 @@ class Degradation:
     def _voters(self) -> list[str]:
         return [name for name in self._state.peers if self._state.configuration.is_voter(name)]
 
-    async def _leave_hung_disk(self) -> None:
+    async def _resign_if_hung(self) -> None:
         """Resign, unless so many other disks hang that nobody could be elected. In that case this
         leader can at least serve reads and keep leases alive."""
         able = set(self._voters) - await self._hung_voters()
@@ -175,18 +175,18 @@ class Degradation:
         self._compared_at = began
         if not self._may_step_down or state.current_term != term or not found.reports:
             return
-        if self._leave_if_stalled(found):
+        if self._resign_if_stalled(found):
             return
-        better = self._much_quicker(found)
+        better = self._faster_voters(found)
         if not better:  # one exception is tolerated, because packet loss and stops are irregular
             self._slow_since = self._slow_since if self._was_slow else math.inf
         elif self._slow_since == math.inf:
             self._slow_since, self._slow_index = began, committed
         else:
-            self._leave_if_slow(found, better, began - self._slow_since)
+            self._resign_if_slow(found, better, began - self._slow_since)
         self._was_slow = bool(better)
 
-    def _much_quicker(self, found: Speeds) -> list[str]:
+    def _faster_voters(self, found: Speeds) -> list[str]:
         own = found.commit_time(self._state.name)
         is_idle_disk = own <= self._health.typical_save_s and not self._has_slow_disk
         if own < self._noticeable or is_idle_disk:
@@ -194,7 +194,7 @@ class Degradation:
         time_of = partial(found.commit_time, backlog_bytes=self._backlog)
         return [name for name in found.reports if FACTOR * time_of(name) < own]
 
-    def _leave_if_slow(self, found: Speeds, better: list[str], slow_s: float) -> None:
+    def _resign_if_slow(self, found: Speeds, better: list[str], slow_s: float) -> None:
         able = [name for name in better if found.reports[name].applied_index >= self._slow_index]
         if name := self._successor(found, able, slow_s / SUSTAINED):
             own, other = found.commit_time(self._state.name), found.commit_time(name)
@@ -202,7 +202,7 @@ class Degradation:
             cause = f"its {part} is slow: a commit took {_time(own)}"
             self._step_down(name, "slow", f"{cause}, and would take {_time(other)} with {name}")
 
-    def _leave_if_stalled(self, found: Speeds) -> bool:
+    def _resign_if_stalled(self, found: Speeds) -> bool:
         """Step down if nothing commits and another voter would do better. Returns whether it did.
 
         The others must form a majority without this node, because its longer log makes it refuse

@@ -28,7 +28,7 @@ from raftd.node.admin.reports import NodeReport
 from raftd.node.core import Core
 from raftd.node.lag import Lag
 from raftd.node.peers.peers import Peers
-from raftd.node.requests.asking import ask, at_leader, attempt
+from raftd.node.requests.peer_calls import ask, at_leader, attempt
 from raftd.raft import quorum
 from raftd.raft.state import Role
 from raftd.scheduler.future import Future
@@ -120,7 +120,7 @@ class Leadership:
             committed = state.commit_index
             with trio.move_on_after(self._interval) as self._pause:
                 await core.roles_changed.park()
-            if not self._may_hand_over:
+            if not self._may_transfer:
                 continue
             now = trio.current_time()
             if self._term != state.current_term:
@@ -134,9 +134,9 @@ class Leadership:
             is_due = now >= compare_at
             if is_due:
                 compare_at = now + self._period
-            reason = self._why_leave() if now >= self._not_before else None
+            reason = self._transfer_reason() if now >= self._not_before else None
             if reason or is_due:
-                await self._look(reason, max(committed, state.term_start_index))
+                await self._rebalance(reason, max(committed, state.term_start_index))
 
     @property
     def _interval(self) -> float:
@@ -147,10 +147,10 @@ class Leadership:
         return self._timeout if self._core.health.rank else settings.heartbeat_interval
 
     @property
-    def _may_hand_over(self) -> bool:
+    def _may_transfer(self) -> bool:
         return self._state.role is Role.LEADER and self._state.transfer is None
 
-    def _why_leave(self) -> Reason | None:
+    def _transfer_reason(self) -> Reason | None:
         state = self._state
         if self._lag.is_stuck and self._core.health.log_problem is None:
             return "stuck"
@@ -173,7 +173,7 @@ class Leadership:
         """Whether some members may predate release 0.3.0, and so not call the leader regularly."""
         return context_of(self._core.machine).level < features.RELEASE_0_3
 
-    async def _look(self, reason: Reason | None, committed: int) -> None:
+    async def _rebalance(self, reason: Reason | None, committed: int) -> None:
         """Transfer leadership to the best voter that has applied the entry `committed`, if that
         voter is a better leader than this node."""
         state, own_rank = self._state, self._core.health.rank
@@ -194,21 +194,21 @@ class Leadership:
         if reason is None:
             ranked = [each for each in ranked if reports[each[2]].uptime_ms >= self._period * 1000]
         if ranked and reason in {None, "priority"}:
-            quick = await self._not_much_slower(reports)
+            quick = await self._fast_enough(reports)
             ranked = [each for each in ranked if each[2] in quick]
             if not ranked:
                 self._pause_longer()
-        if ranked and self._may_hand_over:
-            await self._hand_over_to(max(ranked)[2], reason or "priority")
+        if ranked and self._may_transfer:
+            await self._transfer_to(max(ranked)[2], reason or "priority")
 
-    async def _not_much_slower(self, voters: Iterable[str]) -> set[str]:
+    async def _fast_enough(self, voters: Iterable[str]) -> set[str]:
         """Return those of `voters` that would commit about as quickly as this leader."""
         found = await speeds.measure(self._core, self._peers, voters)
         own = found.commit_time(self._state.name)
         limit = max(speeds.noticeable(self._core.settings.raft), speeds.FACTOR * own)
         return {name for name in found.reports if found.commit_time(name) <= limit}
 
-    async def _hand_over_to(self, name: str, reason: Reason) -> None:
+    async def _transfer_to(self, name: str, reason: Reason) -> None:
         """Transfer leadership. That briefly blocks writes, so each failure doubles the delay before
         the next attempt."""
         own = self._state.name

@@ -22,7 +22,7 @@ from raftd.node.admin.clocks import agreed_time_ms
 from raftd.node.admin.reports import ChangeReport
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
-from raftd.node.requests.asking import at_leader, attempt
+from raftd.node.requests.peer_calls import at_leader, attempt
 from raftd.node.sessions.renewals import Renewals
 from raftd.node.sessions.voter_changes import VoterChanges
 from raftd.raft import changes, membership
@@ -154,7 +154,7 @@ class Members:
         if isinstance(change, UseToken) or key_rules.token_of(change) is not None:
             change = key_rules.stamped(change, await agreed_time_ms(self._core, self._peers))
         with trio.move_on_at(deadline):
-            await self._its_turn(state)
+            await self._wait_for_turn(state)
         if state.role is not Role.LEADER:
             raise NoQuorum("this node is no longer the leader")
         report = self._assess(change)
@@ -185,15 +185,15 @@ class Members:
         """Return the report on the change, without making it. Raises Refused, Busy."""
         state = self._state
         if isinstance(change, AddMember | ReplaceMember):
-            self._demand_address(state)
-        if isinstance(change, KeyChange) and (reason := membership.under_way(state)):
+            self._require_address(state)
+        if isinstance(change, KeyChange) and (reason := membership.why_busy(state)):
             raise Busy(reason)
         report = assess(state, trio.current_time(), change)
         if reason := key_rules.refusal(state.configuration, change, self._peers.trusted.store):
             return msgspec.structs.replace(report, refused=reason, forcible=False, already=False)
         return report
 
-    def _demand_address(self, state: View) -> None:
+    def _require_address(self, state: View) -> None:
         """Raise Refused if others cannot connect to this node, as in a single-node cluster."""
         if not (self._core.settings.listens and state.configuration.addresses.get(state.name)):
             raise Refused(
@@ -202,9 +202,9 @@ class Members:
                 " restart it"
             )
 
-    async def _its_turn(self, state: View) -> None:
+    async def _wait_for_turn(self, state: View) -> None:
         """Wait until no other change is under way. With a majority, that takes only a moment."""
-        while state.role is Role.LEADER and membership.under_way(state) is not None:
+        while state.role is Role.LEADER and membership.why_busy(state) is not None:
             await self._core.progressed.park()
 
     async def _wait(self, index: int, term: int | None, change: Change) -> None:

@@ -18,7 +18,7 @@ from raftd.node.applying.applier import Applier
 from raftd.node.applying.snapshots import SnapshotFailed, Snapshots
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
-from raftd.node.requests.asking import ask, attempt
+from raftd.node.requests.peer_calls import ask, attempt
 from raftd.raft.log import EntryType
 from raftd.raft.persistent import SnapshotMetadata
 from raftd.raft.raft import Busy, NotLeader
@@ -150,7 +150,7 @@ class Reseeding:
         try:
             if not request.checksum:
                 await self._begin()
-            return await self._give(request)
+            return await self._read_chunk(request)
         except (OSError, StorageError) as error:
             raise Refused(str(error)) from error
 
@@ -168,7 +168,7 @@ class Reseeding:
         self._reader = reader
         log.info("sending the state to a member that is reseeding")
 
-    async def _give(self, request: FetchRequest) -> FetchResponse:
+    async def _read_chunk(self, request: FetchRequest) -> FetchResponse:
         """Return one chunk of the snapshot. Raises Refused, OSError."""
         reader = self._reader
         if reader is None or request.checksum not in {"", reader.metadata.checksum}:

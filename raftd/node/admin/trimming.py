@@ -24,7 +24,7 @@ from raftd.raft.state import Role
 from raftd.state_machine.kv.commands import Trim, encode
 from raftd.state_machine.kv.queries import Extent, Span, decode_answer
 
-LOOK_INTERVAL = 1.0
+POLL_INTERVAL = 1.0
 """Seconds between two measurements of the history's size."""
 STEP_EVENTS = 500
 """The approximate number of events that one command deletes."""
@@ -33,7 +33,7 @@ STEP_INTERVAL = 0.025
 SLACK = 0.25
 """The fraction by which the history may exceed its maximum size before commands follow each other
 without a pause. Beyond that, each command takes several steps."""
-_MOST_STEPS = 8
+_MAX_STEPS = 8
 RECENT_MS = 300_000
 RECENT_FACTOR = 4
 """Recent history may be this many times the allowed size. Otherwise a burst of large writes would
@@ -53,9 +53,9 @@ class Trimming:
         self._clock = core.clock
         self._reads = reads
         self._writes = writes
-        self._most_bytes = settings.history_bytes
+        self._max_bytes = settings.history_bytes
         self._longest_ms = int(settings.history_age * 1000)
-        self._step = STEP_EVENTS, self._most_bytes // _STEPS, self._longest_ms // _STEPS
+        self._step = STEP_EVENTS, self._max_bytes // _STEPS, self._longest_ms // _STEPS
         self._extents: deque[Extent] = deque()
         """The history, divided into parts of one step each, oldest first."""
         self._bytes = 0
@@ -65,23 +65,23 @@ class Trimming:
 
     async def run(self) -> None:
         while True:
-            await trio.sleep(LOOK_INTERVAL)
+            await trio.sleep(POLL_INTERVAL)
             if self._state.role is Role.LEADER:
                 with suppress(CallFailed):  # the next check retries
-                    await self._look()
+                    await self._poll()
             elif self._extents:
                 self._extents.clear()
                 self._bytes, self._seen = 0, -1
 
-    async def _look(self) -> None:
-        next_look = -math.inf
+    async def _poll(self) -> None:
+        next_check = -math.inf
         while self._state.role is Role.LEADER:
             began, applied = trio.current_time(), self._machine.last_applied
-            if began >= next_look and applied != self._seen:
+            if began >= next_check and applied != self._seen:
                 await self._measure()
-                self._seen, next_look = applied, trio.current_time() + LOOK_INTERVAL
-            behind = max(0.0, self._bytes / (RECENT_FACTOR * self._most_bytes or 1) - 1) / SLACK
-            due = [*islice(self._due(), min(_MOST_STEPS, 1 + int(behind)))]
+                self._seen, next_check = applied, trio.current_time() + POLL_INTERVAL
+            behind = max(0.0, self._bytes / (RECENT_FACTOR * self._max_bytes or 1) - 1) / SLACK
+            due = [*islice(self._due(), min(_MAX_STEPS, 1 + int(behind)))]
             if not due:
                 return
             await self._writes.propose(encode(Trim(due[-1])), uid=os.geteuid(), timeout=_TIMEOUT)
@@ -111,8 +111,8 @@ class Trimming:
             age_ms = 0 if reached is None else reached * 1000 - extent.time_ms
             is_recent = min(abs(age_ms), abs(now * 1000 - extent.time_ms)) < RECENT_MS
             factor = RECENT_FACTOR if is_recent else 1
-            is_much = left > factor * self._most_bytes and extent is not self._extents[-1]
-            if not (is_much or age_ms > self._longest_ms):
+            is_large = left > factor * self._max_bytes and extent is not self._extents[-1]
+            if not (is_large or age_ms > self._longest_ms):
                 return
             yield extent.last
             left -= extent.bytes

@@ -81,7 +81,7 @@ class Applier:
         self._loaded_index = 0
         """The index of the state as it was opened or restored, if it can have direct leases."""
         self._note_loaded_state()
-        self._tell_level()
+        self._report_level()
 
     def advance(self, commit_index: int) -> None:
         """Apply the entries up to `commit_index`, which are committed and saved on this node."""
@@ -118,10 +118,10 @@ class Applier:
     # ---- short batches, without a task
 
     def _proceed(self) -> None:
-        if not self._is_in_thread and not self._apply_at_once():
+        if not self._is_in_thread and not self._apply_directly():
             self._work()
 
-    def _apply_at_once(self) -> bool:
+    def _apply_directly(self) -> bool:
         """Apply all pending entries, or pass them to a thread, if they are few and ordinary.
         Returns False if the task has to continue."""
         count = self._target - self.applied_index
@@ -196,7 +196,7 @@ class Applier:
                 await self._in_thread(self._core.disk.raise_format)
             self._target = max(self._target, self.applied_index)
         self._health.trust_state()
-        self._tell_level()
+        self._report_level()
         self._answer_readers()
         self._raft.changed()
         self._work()
@@ -244,7 +244,7 @@ class Applier:
                 return  # meanwhile a snapshot has replaced this part of the log
             raise
         try:
-            results = await self._insist(partial(self._step, entries))
+            results = await self._retry_write(partial(self._step, entries))
         except Diverged as error:
             self._health.distrust_state(f"{error}; run `raftctl reseed` to copy the leader's state")
             return
@@ -271,7 +271,7 @@ class Applier:
         self._from_disk = await self._in_thread(read, first, self._target, BATCH_BYTES)
         return self._from_disk
 
-    async def _insist(self, write: Callable[[], Awaitable[T]]) -> T:
+    async def _retry_write(self, write: Callable[[], Awaitable[T]]) -> T:
         """Repeat `write` while the disk is full or another process has locked the state. Any other
         failure is final."""
         while True:
@@ -298,7 +298,7 @@ class Applier:
     async def _step(self, entries: list[Entry]) -> list[bytes]:
         if entries[0].type is _FEATURES:
             results = await self._in_thread(self._apply_level, entries[0])
-            self._tell_level()
+            self._report_level()
             return results
         if entries[0].index == self._pace.slow_index:
             return await self._in_thread(apply_entries, self._machine, entries[:1])
@@ -313,7 +313,7 @@ class Applier:
         self._core.disk.raise_format(formats.at_level(features.decode(record.payload(entry))))
         return apply_entries(self._machine, [entry])
 
-    def _tell_level(self) -> None:
+    def _report_level(self) -> None:
         self._raft.reached_level(context_of(self._machine).level)
 
     # ---- flushes
@@ -321,7 +321,7 @@ class Applier:
     async def _flush_regularly(self) -> None:
         while self._machine.wants_flush:
             async with self._core.machine_lock:
-                await self._insist(self._flush)
+                await self._retry_write(self._flush)
             await trio.sleep(FLUSH_INTERVAL)
         self._flushes = False
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from errno import EBUSY, EDQUOT, EIO, ENOSPC
 from pathlib import Path
 
-from raftd.open_files import OUT_OF_FILES, patiently
+from raftd.open_files import OUT_OF_FILES, with_retries
 from raftd.state_machine import features, formats
 from raftd.state_machine.state_machine import StateMachine
 from raftd.storage.disk import DirectoryDamaged, Disk, DiskFull, SnapshotRejected, StorageFailed
@@ -43,7 +43,7 @@ def restore(machine: StateMachine, path: Path, index: int) -> None:
     Raises DiskFull, DirectoryDamaged, StorageFailed.
     """
     try:
-        patiently(machine.restore, path)
+        with_retries(machine.restore, path)
     except ValueError as error:
         raise DirectoryDamaged(path.parent, str(error)) from error
     except OSError as error:

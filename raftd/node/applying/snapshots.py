@@ -21,13 +21,13 @@ from raftd.state_machine.state_machine import StateLost
 from raftd.storage.disk import DiskFull, SnapshotRejected, StorageFailed
 from raftd.storage.received import Received
 
-LOOK_INTERVAL = 0.1
+POLL_INTERVAL = 0.1
 """Seconds between two checks of the log's size."""
 RETRY_INTERVAL = 30.0
 """Seconds until the next attempt after a snapshot has failed."""
 _PAUSE = 1.0
 """Seconds to wait before the leader is asked to resend a chunk that could not be stored or used."""
-_PATIENCE = 8
+_SENDING_FACTOR = 8
 """The factor by which the log may exceed its limit while a follower is receiving a snapshot."""
 
 log = logging.getLogger("raftd.node")
@@ -76,11 +76,11 @@ class Snapshots:
         that the members do not take theirs at the same time."""
         while True:
             await self._core.progressed.park()
-            await trio.sleep(LOOK_INTERVAL)
+            await trio.sleep(POLL_INTERVAL)
             grown = self._disk.used_bytes - self._kept_bytes
-            patience = _PATIENCE if self._is_sending() else 1
+            factor = _SENDING_FACTOR if self._is_sending() else 1
             early = 0.0 if self._kept_bytes else self._core.phase
-            if grown > self._log_bytes * (patience - early) or self._disk.is_short:
+            if grown > self._log_bytes * (factor - early) or self._disk.is_short:
                 try:
                     await self.take()
                 except SnapshotFailed as error:

@@ -14,7 +14,7 @@ from raftd.node.core import Core
 from raftd.state_machine import state_hash
 from raftd.state_machine.state_machine import StateLost
 
-LOOK_INTERVAL = 0.1
+POLL_INTERVAL = 0.1
 """Seconds between two checks whether a checkpoint is due."""
 RETRY_INTERVAL = 30.0
 """Seconds until the next attempt after a checkpoint has failed."""
@@ -46,7 +46,7 @@ class Upkeep:
     async def _take_checkpoints(self) -> None:
         while True:
             await self._core.progressed.park()
-            await trio.sleep(LOOK_INTERVAL)
+            await trio.sleep(POLL_INTERVAL)
             if self._machine.wants_checkpoint(self._core.phase) and not await self._try(
                 "cannot checkpoint the state", self._take_checkpoint
             ):

@@ -20,9 +20,9 @@ from raftd.quantities import duration
 from raftd.storage.errors import StorageError
 from raftd.transport.troubles import loses_large
 
-PATIENCE_S = 0.1
+DISK_TIMEOUT_S = 0.1
 """The longest time that a status request waits for a disk."""
-BACKUPS_PATIENCE_S = 5.0
+BACKUPS_TIMEOUT_S = 5.0
 BEHIND_MS = 30_000
 SLOW_WINDOW_S = 300.0
 ELECTIONS, ELECTIONS_WINDOW_S = 3, 900.0
@@ -72,7 +72,7 @@ class Examination:
         self._lags = Lags([], [], {})
         self._seen_behind: dict[str, Behind] = {}
         self._one_thread = trio.CapacityLimiter(1)
-        self._looking: trio.Event | None = None
+        self._check_done: trio.Event | None = None
         """Set when the running disk check completes. None while no check is running."""
 
     @property
@@ -84,14 +84,14 @@ class Examination:
         return [(code, cause) for ask in self._warnings for code, cause in ask().items() if cause]
 
     async def vitals(self) -> Vitals:
-        if self._looking is None:
-            self._looking = trio.Event()
-            self._core.scheduler.in_task(self._look_at_disks, self._looking)
-        with trio.move_on_after(PATIENCE_S):
-            await self._looking.wait()
+        if self._check_done is None:
+            self._check_done = trio.Event()
+            self._core.scheduler.in_task(self._check_disks, self._check_done)
+        with trio.move_on_after(DISK_TIMEOUT_S):
+            await self._check_done.wait()
         peers, now = self._peers, trio.current_time()
         return Vitals(
-            (*self._problems(), *self._signs(), *self._from_disks, *self._from_backups),
+            (*self._problems(), *self._symptoms(), *self._from_disks, *self._from_backups),
             {name: int((now - time) * 1000) for name, time in peers.heard.items()},
             {name: why for name in self._core.state.peers if (why := self._trouble_with(name))},
             {name: str(value) for name, value in shared.of_node(self._core.settings).items()},
@@ -109,16 +109,16 @@ class Examination:
         )
         return None if why is not None and loses_large(why) and not is_behind else why
 
-    async def _look_at_disks(self, done: trio.Event) -> None:
+    async def _check_disks(self, done: trio.Event) -> None:
         core, in_thread = self._core, self._core.scheduler.in_thread
         found = await in_thread(self._examine_host, core.disk.size_bytes)
-        self._lags = await self._look_at_lags()
+        self._lags = await self._check_lags()
         self._from_disks = found + self._lags.certain
         backups = []
         if await in_thread(host.has_backups, self._name):
             backups = self._from_backups
             # They may be on a network file system that hangs. The node must still be able to stop.
-            with trio.move_on_after(BACKUPS_PATIENCE_S):
+            with trio.move_on_after(BACKUPS_TIMEOUT_S):
                 backups = await trio.to_thread.run_sync(
                     host.backups,
                     self._name,
@@ -126,7 +126,7 @@ class Examination:
                     abandon_on_cancel=True,
                     limiter=self._one_thread,
                 )
-        self._from_backups, self._looking = backups, None
+        self._from_backups, self._check_done = backups, None
         done.set()
 
     def _examine_host(self, used_bytes: int) -> list[Finding]:
@@ -146,7 +146,7 @@ class Examination:
         elif health.is_identity_stalled:
             yield finding("disk-stalled", name, STALLED, _SHOW_DISKS, name)
 
-    def _signs(self) -> Iterator[Finding]:
+    def _symptoms(self) -> Iterator[Finding]:
         name = self._name
         for code, cause in self._warned():
             yield finding(code, name, cause, f"journalctl -e -u raftd@{name}", name)
@@ -171,7 +171,7 @@ class Examination:
             # A new leader does not know a match yet, but assumes one until it is rejected.
             yield name, progress.match_index or progress.next_index - 1, "saved"
 
-    async def _look_at_lags(self) -> Lags:
+    async def _check_lags(self) -> Lags:
         lags, seen = Lags([], [], {}), {}
         now, commit_index = trio.current_time(), self._core.state.commit_index
         for name, reached, verb in list(self._lagging()):

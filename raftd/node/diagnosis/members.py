@@ -18,7 +18,7 @@ MAX_CLOCK_ERROR_MS = 500
 _USABLE_CLOCK_ERROR_MS = 5000
 """With a larger clock offset, the timestamp of an entry cannot be used to determine its age."""
 _EXPLAIN_A_PROBLEM = {"state-diverged", "disk-full", "disk-stalled"}
-_LATELY_MS = 60_000
+_RECENT_MS = 60_000
 """A lost large message blocks its connection, so its recipient can be silent for this long."""
 _EXPLAIN_A_LAG = {
     *_EXPLAIN_A_PROBLEM,
@@ -186,7 +186,7 @@ class Diagnosis:
                 return self._link(
                     asked, member, f"messages from {name} reach {witness} (a {kind} partition)"
                 )
-        if loses_large(self._trouble(leader, member)) and heard.get(leader, 0) < _LATELY_MS:
+        if loses_large(self._trouble(leader, member)) and heard.get(leader, 0) < _RECENT_MS:
             return self._link(leader, member, f"{name} is running")
         calls = min(heard.values(), default=self._silence_ms) < self._silence_ms
         if calls and origin_in(self._trouble(asked, member)):
@@ -220,23 +220,23 @@ class Diagnosis:
             yield finding(
                 "clock-wrong", name, cause, "timedatectl", name if name in reports else None
             )
-        if versions := _variety({name: each.version for name, each in reports.items()}):
+        if versions := _describe_mismatch({name: each.version for name, each in reports.items()}):
             oldest = min(reports.values(), key=lambda each: _numbers(each.version)).name
             cause = f"the raftd version is {versions}; upgrade and restart the older nodes"
             yield finding("versions-mixed", CLUSTER, cause, "apt policy raftd", oldest)
         asked = self._status.node
         for key in self._vitals[asked].limits:
             values = {name: v.limits[key] for name, v in self._vitals.items() if key in v.limits}
-            if variety := _variety(values):
+            if mismatch := _describe_mismatch(values):
                 odd = min(sorted(values), key=lambda name: [*values.values()].count(values[name]))
                 cause = (
-                    f"the setting is {variety}; set the same value on all nodes, and restart the"
+                    f"the setting is {mismatch}; set the same value on all nodes, and restart the"
                     " nodes that you change"
                 )
                 yield finding("limits-mixed", key, cause, f"editor /etc/raftd/{odd}.toml", odd)
 
 
-def _variety(values: Mapping[str, str]) -> str | None:
+def _describe_mismatch(values: Mapping[str, str]) -> str | None:
     """Describe differing values, as in "1 on a, b and 2 on c". Return None if all are equal."""
     groups: dict[str, list[str]] = {}
     for name in sorted(values):

@@ -22,17 +22,17 @@ class Pauses:
 
     def watch(self) -> None:
         """Start the timer."""
-        self._look()
+        self._poll()
         self._due = trio.current_time() + self._timeout / 4
         self._scheduler.between(self._due - self._timeout / 9, self._due, self.watch)
 
     def longest_ms(self, since: float) -> int:
         """Return the longest pause that ended after `since` or just before it, or 0 if none did."""
-        self._look()  # after a pause, messages can be handled before the timer
+        self._poll()  # after a pause, messages can be handled before the timer
         lengths = [length for end, length in self._found if end >= since - self._timeout]
         return round(max(lengths, default=0) * 1000)
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         now = trio.current_time()
         if now - self._due >= 0.6 * self._timeout:
             self._found.append((now, now - self._due))

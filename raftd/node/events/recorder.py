@@ -71,7 +71,7 @@ class Recorder:
         self._pauses.watch()
         disk = self._core.disk
         before = next((each.boot for each in reversed(self.events) if each.kind == "started"), "")
-        if disk.identity.life == 1:
+        if disk.identity.starts == 1:
             reason = "first"
         elif disk.was_clean:
             reason = "clean"
@@ -104,7 +104,7 @@ class Recorder:
         if state.transfer is not None:
             reason = self._core.raft.transfer_reason
             details = self._core.health.backoff.cause if reason in _DEGRADED else ""
-            self._reason = self._inability() or (reason, details)
+            self._reason = self._why_ineligible() or (reason, details)
         is_same = (state.leader, state.current_term) == (self._leader, self._term)
         if is_same and self._is_lost:
             if self._loss_is_recorded:
@@ -187,8 +187,8 @@ class Recorder:
         if not has_quorum:
             return "no-quorum", ""
         if transfer is not None and transfer.resign:
-            return self._inability() or self._reason
-        return self._inability() or ("newer-term" if is_replaced else "", "")
+            return self._why_ineligible() or self._reason
+        return self._why_ineligible() or ("newer-term" if is_replaced else "", "")
 
     def _elected(self, leader: str) -> None:
         state = self._state
@@ -211,7 +211,7 @@ class Recorder:
         self._is_lost, self.awaits_commit = False, True
         self._progress, self._reason = state.progress, ("", "")
 
-    def _inability(self) -> tuple[str, str] | None:
+    def _why_ineligible(self) -> tuple[str, str] | None:
         """Return the reason and details if this node is not eligible for leadership, or None."""
         health = self._core.health
         if health.problem is not None:

@@ -60,7 +60,7 @@ class Keys:
             nursery.start_soon(self._save_rosters)
             while True:
                 await trio.sleep(self._timeout)
-                for name in self._whom_to_ask():
+                for name in self._roster_sources():
                     self._asked.add(name)
                     nursery.start_soon(self._ask, name)
 
@@ -74,7 +74,7 @@ class Keys:
             else:
                 await changed.wait()
 
-    def _whom_to_ask(self) -> list[str]:
+    def _roster_sources(self) -> list[str]:
         state, roster = self._state, self._trusted.roster
         if roster is None or state.is_removed or state.has_leader(trio.current_time()):
             return []

@@ -29,8 +29,8 @@ from raftd.transport.trust import OwnKey, fingerprint
 
 log = logging.getLogger("raftd.node")
 
-KEY_LIFE_MS = 365 * 86_400_000
-LOOK_INTERVAL = 3600.0
+KEY_LIFETIME_MS = 365 * 86_400_000
+POLL_INTERVAL = 3600.0
 
 
 class KeyRotation:
@@ -56,7 +56,7 @@ class KeyRotation:
             assert roster is not None
             own = roster.members.keys.get(self._state.name)
             if own is None or self._state.is_removed or not self._is_due(own):
-                self.warning, pause = None, LOOK_INTERVAL
+                self.warning, pause = None, POLL_INTERVAL
             else:
                 try:
                     reason = await self._step(roster, own.certificates)
@@ -68,7 +68,7 @@ class KeyRotation:
                 pause = shortest if reason is None else min(2 * pause, 2 * self._timeout)
             with trio.move_on_after(pause):
                 await changed.wait()
-            if pause == LOOK_INTERVAL:
+            if pause == POLL_INTERVAL:
                 pause = shortest
 
     def _is_due(self, own: MemberKeys) -> bool:
@@ -76,7 +76,7 @@ class KeyRotation:
         return keyring.certificate in own.certificates and (
             own.is_renewing
             or keyring.next_key is not None
-            or abs(self._now_ms() - keyring.since_ms) >= KEY_LIFE_MS
+            or abs(self._now_ms() - keyring.since_ms) >= KEY_LIFETIME_MS
         )
 
     async def _step(self, roster: Roster, listed: tuple[bytes, ...]) -> str | None:

@@ -54,11 +54,11 @@ class Trusted:
         if roster.members.keys and (old is None or roster.index > old.index):
             self.roster = roster
             if old is not None:
-                self._let_hand_over(old.members, roster.members)
+                self._allow_transfer(old.members, roster.members)
             self.changed.set()
             self.changed = trio.Event()
         if self.roster is not None:
-            self._tell(self.roster)
+            self._update_trust(self.roster)
 
     def vouches(self, certified: VerifiedPeer | None, envelope: Envelope) -> bool:
         """Return whether the certificate belongs to the sender's membership index. The transport
@@ -78,7 +78,7 @@ class Trusted:
             if new != self.store.keyring:
                 await self._core.scheduler.in_thread(self.store.save, new)
 
-    def _let_hand_over(self, old: Configuration, new: Configuration) -> None:
+    def _allow_transfer(self, old: Configuration, new: Configuration) -> None:
         leader = self._state.leader
         if leader is not None and old.has(leader) and not new.has(leader):
             self._leaving = leader, old
@@ -89,7 +89,7 @@ class Trusted:
         self._leaving = None
         self.update()
 
-    def _tell(self, roster: Roster) -> None:
+    def _update_trust(self, roster: Roster) -> None:
         listed: dict[bytes, str] = {}
         by_authority: set[str] = set()
         self._since = {}

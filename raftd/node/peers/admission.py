@@ -32,11 +32,11 @@ import trio
 from raftd.node.core import Core
 from raftd.raft.messages import Request, Response
 from raftd.storage import cluster_id
-from raftd.storage.disk import DiskFull, PeerIdentity, life, membership_index
+from raftd.storage.disk import DiskFull, PeerIdentity, membership_index, starts
 from raftd.wire.client_messages import ClientRequest, ReportRequest
 from raftd.wire.codec import Envelope
 
-_WAYS_OUT = "restore the correct directory, or remove the member and add it again"
+_REMEDIES = "restore the correct directory, or remove the member and add it again"
 MAX_TERMS_AHEAD = 1 << 32
 """A gap this large would take one election per second for more than a century."""
 MAX_PEERS = 256
@@ -96,7 +96,7 @@ class Admission:
         sender = envelope.sender
         known = self._disk.known_peers.get(sender)
         if known is None:
-            if self._is_crowded and not self._state.has(sender):
+            if self._is_full and not self._state.has(sender):
                 raise NotAdmitted(
                     f"{sender} is not a member, and too many unknown nodes have already connected"
                 )
@@ -108,9 +108,9 @@ class Admission:
         if envelope.node_id != known.node_id:
             raise NotAdmitted(
                 f"{sender} returned with a different node ID, so its data directory was wiped:"
-                f" {_WAYS_OUT}"
+                f" {_REMEDIES}"
             )
-        raise NotAdmitted(f"{sender} was started on an old copy of its data directory: {_WAYS_OUT}")
+        raise NotAdmitted(f"{sender} was started on an old copy of its data directory: {_REMEDIES}")
 
     async def remember(self, envelope: Envelope, deadline: float) -> None:
         """Save the sender's identity. The message may have no effect before that.
@@ -169,7 +169,7 @@ class Admission:
         self._check_term(envelope)
 
     @property
-    def _is_crowded(self) -> bool:
+    def _is_full(self) -> bool:
         return len(self._disk.known_peers) >= MAX_PEERS
 
     def _replaces(self, envelope: Envelope, known: PeerIdentity) -> bool:
@@ -186,7 +186,7 @@ class Admission:
         if known_since == own.membership_index:
             raise OtherIdExpected(
                 f"{sender} knows {own.name} by a different node ID, so this data directory was"
-                f" wiped: {_WAYS_OUT}"
+                f" wiped: {_REMEDIES}"
             )
         if known_since > own.membership_index:
             raise Replaced(
@@ -263,5 +263,5 @@ def _is_newer(envelope: Envelope, known: PeerIdentity) -> bool:
     """Return whether the sender was started or admitted after the known peer with its name."""
     since = membership_index(envelope.node_id)
     if envelope.node_id == known.node_id:
-        return life(envelope.incarnation) > life(known.incarnation)
+        return starts(envelope.incarnation) > starts(known.incarnation)
     return since > known.membership_index

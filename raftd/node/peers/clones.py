@@ -81,10 +81,10 @@ class Clones:
             with trio.move_on_after(self._timeout / 2):
                 async with trio.open_nursery() as nursery:
                     for peer in self._core.state.peers:
-                        nursery.start_soon(self._insist, peer)
+                        nursery.start_soon(self._ask_with_retries, peer)
         self._has_waited.set()
 
-    async def _insist(self, peer: str) -> None:
+    async def _ask_with_retries(self, peer: str) -> None:
         await self._ask_member(peer)
         while peer not in self._answered:
             await trio.sleep(_RETRY_INTERVAL)

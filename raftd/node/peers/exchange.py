@@ -11,8 +11,8 @@ from raftd.errors import Busy, CallFailed
 from raftd.node.applying.snapshots import Snapshots
 from raftd.node.core import Core
 from raftd.node.peers.peers import AnyMessage, PeerRefused, Peers
-from raftd.node.requests.asking import failed
 from raftd.node.requests.dispatch import Dispatcher
+from raftd.node.requests.peer_calls import failed
 from raftd.raft.messages import InstallSnapshotRequest, Request, Response
 from raftd.raft.update import Outgoing
 from raftd.scheduler.future import Future
@@ -23,7 +23,7 @@ from raftd.wire.client_messages import RosterRequest, RosterResponse
 
 log = logging.getLogger("raftd.raft")
 
-PATIENCE = 10
+TIMEOUT_FACTOR = 10
 """The election timeouts allowed for a snapshot chunk, and for the algorithm's response."""
 MAX_CALLS = 64
 """The most outstanding requests to one peer. Further requests count as lost."""
@@ -79,7 +79,7 @@ class Exchange:
         filled = await self._snapshots.fill(request)
         if filled is None:
             raise Unreachable("this snapshot no longer exists", sent=False)
-        return await self._peers.call(peer, filled, PATIENCE * self._timeout, bulk=True)
+        return await self._peers.call(peer, filled, TIMEOUT_FACTOR * self._timeout, bulk=True)
 
     def _answered(self, peer: str, request_id: int, call: Future[AnyMessage]) -> None:
         self._calls[peer] -= 1
@@ -122,17 +122,17 @@ class Exchange:
             refusal = partial(answer.set, failed(Busy(problem)))
             self._scheduler.at(trio.current_time() + REFUSAL_DELAY, refusal)
             return answer
-        late = trio.current_time() + self._patience(request)
+        late = trio.current_time() + self._timeout_for(request)
         self._unanswered[key] = (self._scheduler.at(late, partial(self._drop, key)), answer)
         self._inbox.append((sender, request))
         self._scheduler.soon(self._take_inbox)
         return answer
 
-    def _patience(self, request: Request) -> float:
+    def _timeout_for(self, request: Request) -> float:
         """Return the seconds for which the response may wait for the disk."""
         if len(self._unanswered) >= MAX_WAITING and not _is_large(request):
             return 0.0
-        return self._timeout * (PATIENCE if self._health.problem is None else 0.5)
+        return self._timeout * (TIMEOUT_FACTOR if self._health.problem is None else 0.5)
 
     def _take_inbox(self) -> None:
         """Pass requests that arrived together to the algorithm in the order in which they were

@@ -49,7 +49,7 @@ from raftd.wire.client_messages import (
 from raftd.wire.codec import DecodeError, Envelope
 
 _NOBODY = bytes(16)
-MAX_SAID = 10
+MAX_WARNINGS = 10
 """How many refusals are logged in a minute, for each member and for all other senders together."""
 
 AnyMessage = Message | ClientMessage
@@ -75,9 +75,9 @@ class Peers:
         self._admission = Admission(core)
         self.versions = Versions(core.disk)
         self.clones = Clones(core, self._call_unadmitted)
-        self._said: dict[str, set[str]] = {}
+        self._warned: dict[str, set[str]] = {}
         """The warnings logged in this minute, by member, or under "" for all other senders."""
-        self._said_since = trio.current_time()
+        self._warned_since = trio.current_time()
         self.refused: dict[str, str] = {}
         """Members whose messages this node refuses, and why."""
         self.refused_by: dict[str, str] = {}
@@ -86,7 +86,7 @@ class Peers:
         """When each member last sent a message, in trio's seconds."""
         self.called: dict[str, float] = {}
         """When each member last sent a request. A firewall may let only its responses through."""
-        self.strangers = 0
+        self.rejections = 0
         """How many messages were refused since the start."""
 
     def set_address(self, name: str, address: str) -> None:
@@ -299,7 +299,7 @@ class Peers:
             return self.versions.encode(answer)
         except (DiskFull, NotSaved) as error:
             if isinstance(error, DiskFull) or not is_volatile:  # these wait only briefly
-                self._say("", f"cannot save the identity of {envelope.sender}: {error}")
+                self._warn("", f"cannot save the identity of {envelope.sender}: {error}")
             if not is_volatile:
                 return None
             self._accepted(envelope.sender)
@@ -349,7 +349,7 @@ class Peers:
                     msgspec.structs.replace(standing, removed_at=removed_at),
                 )
             except DiskFull as error:
-                self._say("", f"cannot record that this node was removed: {error}")
+                self._warn("", f"cannot record that this node was removed: {error}")
         self._raft.removed()
 
     def _refused_by(self, peer: str, reason: str) -> None:
@@ -361,22 +361,22 @@ class Peers:
     def _refuse(self, sender: str | None, reason: str) -> None:
         """Log why a message was refused. Anybody can invent any number of names, so only a few
         refusals of unknown senders are logged, and their names are not kept."""
-        self.strangers += 1
+        self.rejections += 1
         member = sender if sender is not None and self._state.has(sender) else ""
         if member:
             if self.refused.get(member) == reason:
                 return
             self.refused[member] = reason
         about = events.fields("peer-refused", peer=sender or "")
-        self._say(member, f"refused a message: {reason}", about)
+        self._warn(member, f"refused a message: {reason}", about)
 
-    def _say(self, member: str, text: str, about: Mapping[str, object] | None = None) -> None:
+    def _warn(self, member: str, text: str, about: Mapping[str, object] | None = None) -> None:
         """Log a warning that every message could trigger, at most once a minute."""
-        if trio.current_time() - self._said_since >= 60:
-            self._said_since = trio.current_time()
-            self._said.clear()
-        said = self._said.setdefault(member, set())
-        if text not in said and len(said) < MAX_SAID:
+        if trio.current_time() - self._warned_since >= 60:
+            self._warned_since = trio.current_time()
+            self._warned.clear()
+        said = self._warned.setdefault(member, set())
+        if text not in said and len(said) < MAX_WARNINGS:
             said.add(text)
             log.warning("%s", text, extra=about)
 

@@ -11,15 +11,15 @@ import msgspec
 
 from raftd.journal.events import TRACE
 
-_MOST_ITEMS = 3
-_MOST_CHARACTERS = 80
+_MAX_ITEMS = 3
+_MAX_CHARACTERS = 80
 
 log = logging.getLogger("raftd.raft")
 
 
 def trace(direction: str, peer: str, message: object) -> None:
     if log.isEnabledFor(TRACE):
-        log.log(TRACE, "%s %s: %s", direction, peer[:_MOST_CHARACTERS], _brief(message))
+        log.log(TRACE, "%s %s: %s", direction, peer[:_MAX_CHARACTERS], _brief(message))
 
 
 def _brief(value: object) -> str:
@@ -29,8 +29,8 @@ def _brief(value: object) -> str:
     if isinstance(value, bytes | bytearray | memoryview | msgspec.Raw):
         return f"<{len(value)} bytes>"
     if isinstance(value, list | tuple):
-        more = f", and {len(value) - _MOST_ITEMS} more" if len(value) > _MOST_ITEMS else ""
-        return f"[{', '.join(map(_brief, value[:_MOST_ITEMS]))}{more}]"
+        more = f", and {len(value) - _MAX_ITEMS} more" if len(value) > _MAX_ITEMS else ""
+        return f"[{', '.join(map(_brief, value[:_MAX_ITEMS]))}{more}]"
     if isinstance(value, str):
-        return repr(value[:_MOST_CHARACTERS])
+        return repr(value[:_MAX_CHARACTERS])
     return str(value) if isinstance(value, int | float | None) else f"<{type(value).__name__}>"

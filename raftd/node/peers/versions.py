@@ -34,7 +34,7 @@ class Versions:
 
     def encode(self, envelope: Envelope) -> bytes:
         data = codec.encode(envelope)
-        if envelope.recipient in self._exclusive or self._insists(envelope.recipient):
+        if envelope.recipient in self._exclusive or self._is_exclusive(envelope.recipient):
             return _EXCLUSIVE + data[len(_USUAL) :]
         return data
 
@@ -52,13 +52,13 @@ class Versions:
 
     def check(self, sender: str) -> None:
         """Raise NotAdmitted if the last message of `sender` may be from the first release."""
-        if self._insists(sender) and sender not in self._exclusive:
+        if self._is_exclusive(sender) and sender not in self._exclusive:
             raise NotAdmitted(
                 f"{sender} uses the protocol of raftd 0.1.0, which does not support a rolling"
                 " upgrade: stop all nodes, install the same version on all, and start them again"
             )
 
-    def _insists(self, peer: str) -> bool:
+    def _is_exclusive(self, peer: str) -> bool:
         return peer in self.first_release or (
             self._came_from_first_release and self._disk.document.format < _UPGRADED
         )

@@ -18,14 +18,14 @@ from raftd.errors import NoQuorum, OutcomeUnknown
 from raftd.node.applying.proposal import Proposal
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
-from raftd.node.requests.asking import ask
+from raftd.node.requests.peer_calls import ask
 from raftd.raft import overlap
 from raftd.scheduler.future import Future
 from raftd.wire.client_messages import ForwardRequest, ForwardResponse
 
 RETRY_INTERVAL = 0.05
 """Seconds until a leader that has not accepted a batch is asked again."""
-LOOK_INTERVAL = 0.015
+POLL_INTERVAL = 0.015
 """Seconds between two checks of promised batches. If a batch is still not applied at the second
 check, this node asks the leader for the results."""
 MAX_PROMISED_BYTES = 64 << 10
@@ -48,7 +48,7 @@ class Owner(Protocol):
     def failed(self, writes: Batch, error: Exception) -> None:
         """Fail the writes. They are certainly not in the log, and never will be."""
 
-    def take_back(self, writes: Batch) -> None:
+    def requeue(self, writes: Batch) -> None:
         """Requeue the writes. They are certainly not in the log, and may go into another batch."""
 
 
@@ -89,12 +89,12 @@ class ForwardBatches:
         self._health = core.health
         self._peers = peers
         self._owner = owner
-        self._patience = core.settings.raft.election_timeout[1]
+        self._timeout = core.settings.raft.election_timeout[1]
         self._run = core.disk.identity.incarnation
         self._numbers = count(1)
         self._sent: list[_Sent] = []
         self._sent_at = self._slow_until = -math.inf
-        self._will_look = False
+        self._poll_scheduled = False
 
     def has_room(self, waiting: int) -> bool:
         """Return whether another batch may be sent now. `waiting` counts all pending writes."""
@@ -118,30 +118,30 @@ class ForwardBatches:
         """Drop all batches, after the owner has requeued their writes."""
         self._sent = []
 
-    def _matters(self, batch: _Sent) -> bool:
+    def _is_awaited(self, batch: _Sent) -> bool:
         return batch in self._sent and self._owner.waits_for(batch.writes)
 
     def _ask(self, batch: _Sent, *, wants_promise: bool = False) -> None:
-        if not self._matters(batch) or self._state.current_term != batch.term:
+        if not self._is_awaited(batch) or self._state.current_term != batch.term:
             return
         batch.is_refused = False
         commands = tuple([write.payload for write in batch.writes.values()])
         request = ForwardRequest(
             batch.term, self._run, batch.number, commands, self._predecessor(batch), wants_promise
         )
-        answer = ask(self._peers, batch.leader, request, ForwardResponse, self._patience, bulk=True)
+        answer = ask(self._peers, batch.leader, request, ForwardResponse, self._timeout, bulk=True)
         answer.when_done(partial(self._answered, batch))
 
     def _predecessor(self, batch: _Sent) -> int:
         """Return the number of the last earlier batch that is still pending, or 0. It is computed
         for each attempt, so that an abandoned batch does not block all later ones."""
         earlier = self._sent[: self._sent.index(batch)]
-        return max((each.number for each in earlier if self._matters(each)), default=0)
+        return max((each.number for each in earlier if self._is_awaited(each)), default=0)
 
     def _answered(self, batch: _Sent, answer: Future[ForwardResponse]) -> None:
         """Handle the leader's response. If the outcome is uncertain, resend the batch: the leader
         appends it only once."""
-        if not self._matters(batch):
+        if not self._is_awaited(batch):
             return
         error = answer.error
         if error is None:
@@ -154,33 +154,33 @@ class ForwardBatches:
         batch.is_refused = not batch.is_uncertain
         # Only from the end: a later batch that is in the log would change the order.
         while self._sent and self._sent[-1].is_refused:
-            self._owner.take_back(self._sent.pop().writes)
+            self._owner.requeue(self._sent.pop().writes)
         self._scheduler.at(self._scheduler.now + RETRY_INTERVAL, partial(self._ask, batch))
 
     def _accepted(self, batch: _Sent, response: ForwardResponse) -> None:
         if response.promise:
             batch.promise, batch.is_uncertain = _CommitPromise.NEW, True
             self._raft.promised(batch.term, response.promise)
-            self._look_later()
+            self._schedule_poll()
             return
         if batch.promise is _CommitPromise.GIVEN_UP:
             self._slow_until = self._scheduler.now + SLOW_TIME
         self._owner.done(batch.writes, response.results)
 
-    def _look_later(self) -> None:
-        """Schedule `_look`. One timer serves all batches, to avoid a wake-up for each."""
-        if not self._will_look:
-            self._will_look = True
-            self._scheduler.at(self._scheduler.now + LOOK_INTERVAL, self._look)
+    def _schedule_poll(self) -> None:
+        """Schedule `_poll`. One timer serves all batches, to avoid a wake-up for each."""
+        if not self._poll_scheduled:
+            self._poll_scheduled = True
+            self._scheduler.at(self._scheduler.now + POLL_INTERVAL, self._poll)
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         """Request the results of promised batches that are still not applied. This node's disk may
         be slow, or the entries may not be reaching it."""
-        self._will_look = False
-        for batch in [*filter(self._matters, self._sent)]:
+        self._poll_scheduled = False
+        for batch in [*filter(self._is_awaited, self._sent)]:
             if batch.promise is _CommitPromise.NEW:
                 batch.promise = _CommitPromise.OLD
-                self._look_later()
+                self._schedule_poll()
             elif batch.promise is _CommitPromise.OLD:
                 batch.promise = _CommitPromise.GIVEN_UP
                 self._ask(batch)

@@ -14,11 +14,11 @@ from raftd.state_machine.state_hash import context_of
 class EntrySize:
     def __init__(self, core: Core) -> None:
         self._machine = core.machine
-        self._most = core.settings.entry_bytes
-        self.safe = min(self._most, core.settings.early_entry_bytes)
+        self._limit = core.settings.entry_bytes
+        self.safe = min(self._limit, core.settings.early_entry_bytes)
         """The size that is allowed at every feature level. It is cheaper to check than `limit`."""
 
     @property
     def limit(self) -> int:
         has_level = context_of(self._machine).level >= features.RELEASE_0_2
-        return self._most if has_level else self.safe
+        return self._limit if has_level else self.safe

@@ -24,7 +24,7 @@ from raftd.wire.client_messages import ForwardRequest, ForwardResponse
 
 Answer = Future[ForwardResponse | None]
 
-OVERTAKER_WAIT = 0.05
+REORDER_TIMEOUT = 0.05
 """Seconds for which a batch waits for its predecessor."""
 
 
@@ -79,7 +79,7 @@ class _Sender:
         self.number = 0
         """The number of the sender's last batch in the log."""
         self.recent: deque[_Batch] = deque(maxlen=overlap.MAX_ROUNDS)
-        self.overtakers: dict[int, tuple[ForwardRequest, Answer]] = {}
+        self.out_of_order: dict[int, tuple[ForwardRequest, Answer]] = {}
         """Batches that wait, by the number of their predecessor."""
 
 
@@ -116,25 +116,25 @@ class Forwarding:
         if request.after > sender.number:
             return self._hold(sender, request)
         answer = self._append(name, sender, request)
-        if sender.number in sender.overtakers:
-            held, its_answer = sender.overtakers.pop(sender.number)
+        if sender.number in sender.out_of_order:
+            held, its_answer = sender.out_of_order.pop(sender.number)
             self.handle(name, held).when_done(its_answer.follow)
         return answer
 
     def _hold(self, sender: _Sender, request: ForwardRequest) -> Answer:
         """Hold a batch until its predecessor arrives. nng's threads can reorder messages."""
         missing = NoQuorum("an earlier batch has not arrived")
-        if request.after in sender.overtakers:
+        if request.after in sender.out_of_order:
             return Future.failed(missing)
         answer: Answer = Future()
-        held = sender.overtakers[request.after] = (request, answer)
+        held = sender.out_of_order[request.after] = (request, answer)
 
         def refuse() -> None:
-            if sender.overtakers.get(request.after) is held:
-                del sender.overtakers[request.after]
+            if sender.out_of_order.get(request.after) is held:
+                del sender.out_of_order[request.after]
                 answer.fail(missing)
 
-        self._scheduler.at(self._scheduler.now + OVERTAKER_WAIT, refuse)
+        self._scheduler.at(self._scheduler.now + REORDER_TIMEOUT, refuse)
         return answer
 
     def _append(self, name: str, sender: _Sender, request: ForwardRequest) -> Answer:

@@ -13,9 +13,9 @@ from typing import NamedTuple
 
 import trio
 
-from raftd.scheduler.crowd import Crowd
 from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Scheduler
+from raftd.scheduler.wake_queue import WakeQueue
 from raftd.wire.client_messages import KeepAliveResponse
 
 MAX_IN_FLIGHT = 8
@@ -42,7 +42,7 @@ class _Group:
 
 class KeepAlives:
     def __init__(self, scheduler: Scheduler) -> None:
-        self._crowd = Crowd(scheduler)
+        self._wakeups = WakeQueue(scheduler)
         self._groups: dict[Hashable, _Group] = {}
 
     def add(
@@ -70,8 +70,8 @@ class KeepAlives:
 
     def _ended(self, key: Hashable, calls: list[_Call], done: Future[KeepAliveResponse]) -> None:
         for call in calls:
-            self._crowd.add(partial(_pass_on, call, done))
-        self._crowd.add(partial(self._release, key))
+            self._wakeups.add(partial(_pass_on, call, done))
+        self._wakeups.add(partial(self._release, key))
 
     def _release(self, key: Hashable) -> None:
         group = self._groups[key]

@@ -27,7 +27,7 @@ TICKS_IN_TTL = 15
 MARGIN = 1.0
 MARGIN_PART = 7
 """The leader waits MARGIN seconds beyond the TTL, or 1/MARGIN_PART of the TTL if that is less."""
-STANDSTILL = 2.0
+FREEZE_THRESHOLD = 2.0
 """A gap of more seconds between two checks means that the process was frozen. Keep-alives may then
 be waiting in its sockets."""
 LEARNED_A_SECOND = 1000
@@ -76,7 +76,7 @@ class LeaseTimes:
         self._learned = -math.inf
         self._first_end = -math.inf
         """No lease expires before this time."""
-        self._looked = -math.inf
+        self._checked_at = -math.inf
         self._began = self._aged = now
 
     def may_learn(self, now: float) -> bool:
@@ -128,8 +128,8 @@ class LeaseTimes:
 
     def overdue(self, now: float) -> list[Lease]:
         """Return the leases that are due to expire. Call this once per `tick`."""
-        gap, self._looked = now - self._looked, now
-        if gap > STANDSTILL:
+        gap, self._checked_at = now - self._checked_at, now
+        if gap > FREEZE_THRESHOLD:
             short = (id_ for id_, lease in self._leases.items() if not is_long(lease))
             self._renewed |= dict.fromkeys(short, now)
             return []

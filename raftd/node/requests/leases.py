@@ -34,9 +34,9 @@ from raftd.errors import CallFailed, Code, NoQuorum, Refused
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
-from raftd.node.requests.asking import at_known_leader, at_leader, attempt
 from raftd.node.requests.keep_alives import KeepAlives
 from raftd.node.requests.lease_times import LeaseTimes, is_long
+from raftd.node.requests.peer_calls import at_known_leader, at_leader, attempt
 from raftd.node.requests.reads import Reads
 from raftd.node.requests.writes import Writes
 from raftd.node.sessions.renewals import Renewals
@@ -57,7 +57,7 @@ from raftd.wire.client_messages import (
 
 T = TypeVar("T")
 
-LOOK_INTERVAL = 1.0
+POLL_INTERVAL = 1.0
 """The most seconds between two checks for expired leases."""
 MAX_IN_ENTRY = 1000
 """The most leases in one entry."""
@@ -155,12 +155,12 @@ class Leases:
             times = self._count()
             if times is not None:
                 with suppress(CallFailed, algorithm.Busy):  # the next check retries
-                    await self._look(times)
+                    await self._poll(times)
 
     async def _pause(self) -> None:
         """Wait for the next check. A new leader begins to count as soon as it may. Short election
         timeouts allow short leases, so it also looks for new ones more often."""
-        seconds = min(LOOK_INTERVAL, self._core.settings.raft.election_timeout[1] / 2)
+        seconds = min(POLL_INTERVAL, self._core.settings.raft.election_timeout[1] / 2)
         with trio.move_on_after(min(seconds, self._times.tick) if self._times else seconds):
             await self._core.roles_changed.park()
             if self._state.role is LEADER:
@@ -177,7 +177,7 @@ class Leases:
             self._times = LeaseTimes(state.current_term, now) if may_count else None
         return self._times
 
-    async def _look(self, times: LeaseTimes) -> None:
+    async def _poll(self, times: LeaseTimes) -> None:
         """Expire overdue leases. The leases are read again only if entries have been applied."""
         has_changed = self._applier.applied_index != times.applied_index
         if has_changed and times.may_learn(trio.current_time()):

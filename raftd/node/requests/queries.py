@@ -73,7 +73,7 @@ class Queries:
                 self._answer_in_place(batch)
         else:
             for read in filter(self._is_wanted, batch):
-                self._leave_to_thread(read)
+                self._defer_to_thread(read)
 
     def _answer_in_place(self, batch: list[Read]) -> None:
         size, time = 0, TimeSlice()
@@ -82,7 +82,7 @@ class Queries:
             if has_room and self._machine.is_quick(read.query):
                 size += self._finish(read, self._answer_of(self._machine.read_now, read.query))
             else:
-                self._leave_to_thread(read)
+                self._defer_to_thread(read)
 
     def _is_wanted(self, read: Read) -> bool:
         """Return whether to run the read now. If its client has no room for the result, resume it
@@ -113,7 +113,7 @@ class Queries:
 
     # ---- in threads
 
-    def _leave_to_thread(self, read: Read) -> None:
+    def _defer_to_thread(self, read: Read) -> None:
         self._slow[read.lane].add(read)
         self._scheduler.soon(self._starts[read.lane])
 

@@ -14,8 +14,8 @@ from raftd.errors import Busy, NoQuorum
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
-from raftd.node.requests.asking import NO_LEADER, ask, at_known_leader
 from raftd.node.requests.lanes import NODE, Floor, Lane, Reader
+from raftd.node.requests.peer_calls import NO_LEADER, ask, at_known_leader
 from raftd.node.requests.queries import Queries, Read
 from raftd.node.requests.tickets import Tickets
 from raftd.raft import overlap

@@ -28,9 +28,9 @@ from raftd.node.applying.applier import Applier
 from raftd.node.applying.proposal import Proposal
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
-from raftd.node.requests.asking import NO_LEADER
 from raftd.node.requests.batches import RETRY_INTERVAL, Batch, ForwardBatches
 from raftd.node.requests.entry_size import EntrySize
+from raftd.node.requests.peer_calls import NO_LEADER
 from raftd.raft import raft as algorithm
 from raftd.raft.log import Entry
 from raftd.raft.state import LEADER
@@ -41,7 +41,9 @@ from raftd.state_machine.state_machine import ID_BYTES, Command, encode_command
 from raftd.wire.client_messages import MAX_FORWARDED
 
 LATE = "timed out waiting for a majority of the voters"
-TOO_MUCH = "too many earlier writes are waiting for a majority (uncommitted_bytes); try again later"
+BACKLOG_FULL = (
+    "too many earlier writes are waiting for a majority (uncommitted_bytes); try again later"
+)
 
 
 class Writes:
@@ -51,7 +53,7 @@ class Writes:
         self._scheduler = core.scheduler
         self._machine = core.machine
         self._health = core.health
-        self._took = core.timings.commit.observe
+        self._observe_latency = core.timings.commit.observe
         self._size = EntrySize(core)
         self._forward_bytes = core.settings.raft.max_append_bytes
         """The size limit for one message to the leader."""
@@ -89,10 +91,10 @@ class Writes:
         if size > self._size.safe and size > self._size.limit:
             return Future.failed(TooLarge(size, self._size.limit))
         if oldest is not None and self._proposed_bytes - oldest.bytes_before > self._waiting_bytes:
-            return Future.failed(Busy(TOO_MUCH))
+            return Future.failed(Busy(BACKLOG_FULL))
         if not self._queue:  # once for all that arrive together
             self._sweep.watch()
-        self._scheduler.soon(self._carry)
+        self._scheduler.soon(self._submit)
         write = Proposal(id_, payload, self._scheduler.now, timeout, self._proposed_bytes)
         self._queue[id_] = write
         self._proposed_bytes += size
@@ -106,9 +108,9 @@ class Writes:
     def leader_changed(self) -> None:
         """Resume submitting queued writes, even if a refused batch had paused that."""
         self._pauses = False
-        self._scheduler.soon(self._carry)
+        self._scheduler.soon(self._submit)
 
-    def _carry(self) -> None:
+    def _submit(self) -> None:
         """Append the queued writes or forward them to the leader, unless they must still wait."""
         state = self._state
         leads = state.role is LEADER
@@ -140,7 +142,7 @@ class Writes:
         for each in late:
             self._sent.pop(each).fail(OutcomeUnknown(LATE))
         if late:
-            self._scheduler.soon(self._carry)
+            self._scheduler.soon(self._submit)
         return bool(self._queue or self._sent)
 
     @property
@@ -196,14 +198,14 @@ class Writes:
         for each, result in zip(writes, results, strict=False):
             writes[each].set(result)
             if (write := self._sent.pop(each, None)) is not None:
-                self._took(now - write.began)
-        self._scheduler.soon(self._carry)
+                self._observe_latency(now - write.began)
+        self._scheduler.soon(self._submit)
 
     def failed(self, writes: Batch, error: Exception) -> None:
         _fail_all(self._withdraw(writes), error)
-        self._scheduler.soon(self._carry)
+        self._scheduler.soon(self._submit)
 
-    def take_back(self, writes: Batch) -> None:
+    def requeue(self, writes: Batch) -> None:
         self._queue = self._withdraw(writes) | self._queue
         self._pauses = True
         self._scheduler.at(trio.current_time() + RETRY_INTERVAL, self.leader_changed)
@@ -221,14 +223,14 @@ class Writes:
         for entry, result in zip(entries, results, strict=True):
             write = sent.pop(entry.record[ID_IN_RECORD], None)
             if write is not None:
-                self._took(now - write.began)
+                self._observe_latency(now - write.began)
                 write.set(result)
         if len(sent) < waiting:
             self._health.writes_late_since = math.inf
         if sent and entries[-1].term > self._sent_term:
             self._end_term()
         elif self._queue:
-            self._scheduler.soon(self._carry)
+            self._scheduler.soon(self._submit)
 
     def _skipped(self, results: Mapping[bytes, bytes]) -> None:
         """Resolve pending writes from a snapshot that has replaced their unapplied entries."""
@@ -241,14 +243,14 @@ class Writes:
         if term is not None and term > self._sent_term:
             self._end_term()
         else:
-            self._scheduler.soon(self._carry)
+            self._scheduler.soon(self._submit)
 
     def _end_term(self) -> None:
         """Requeue the sent writes. An entry of a newer term shows that none will be applied."""
         self._queue = self._sent | self._queue
         self._sent = {}
         self._batches.forget()
-        self._scheduler.soon(self._carry)
+        self._scheduler.soon(self._submit)
 
 
 def _fail_all(writes: Batch, error: Exception) -> None:

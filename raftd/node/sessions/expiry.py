@@ -25,7 +25,7 @@ from raftd.state_machine.kv.commands import LeaseEnd, LeaseExpire
 from raftd.state_machine.kv.queries import Lease
 from raftd.wire.client_messages import SessionsAction, SessionsRequest
 
-LOOK_INTERVAL = 0.5
+POLL_INTERVAL = 0.5
 """The most seconds between two checks. It is less than the shortest TTL of a new lease."""
 MAX_ENDED = 1000
 """The most leases in one question and one entry."""
@@ -68,9 +68,9 @@ class Expiry:
                 await self._voter.refreshed.park()
             else:
                 with suppress(CallFailed, algorithm.Busy, algorithm.NotLeader):
-                    await self._look()
+                    await self._poll()
 
-    async def _look(self) -> None:
+    async def _poll(self) -> None:
         """Ask about the leases that are late by this node's own notes, or wait for the next one."""
         now = trio.current_time()
         self._postponed = {id_: time for id_, time in self._postponed.items() if time > now}
@@ -80,7 +80,7 @@ class Expiry:
         }
         due = [id_ for id_, seconds in left.items() if seconds <= 0][:MAX_ENDED]
         if not due:
-            await trio.sleep(max(0.001, min(LOOK_INTERVAL, *left.values())))
+            await trio.sleep(max(0.001, min(POLL_INTERVAL, *left.values())))
             return
         for lease in self._leases(due):
             self._postponed[lease.id] = now + tick(lease.ttl_ms) / 2
@@ -118,7 +118,7 @@ class Expiry:
         now = trio.current_time()
         judge = self._until_close if action == "ask" else self._until_end
         left = judge(ballot, leases)
-        interval = max(LOOK_INTERVAL, len(self._voter.leases) / READ_A_SECOND)
+        interval = max(POLL_INTERVAL, len(self._voter.leases) / READ_A_SECOND)
         disputed: dict[int, Lease] = {}  # by position; another response can make them overdue
         for at, lease in enumerate(leases):
             if left[at] > 0:
@@ -143,7 +143,7 @@ class Expiry:
         with trio.move_on_after(CALL_TIMEOUT):
             while self._state.role is LEADER:
                 ballots.append(latest := self._renewals.send(action, (each.id for each in leases)))
-                with trio.move_on_after(LOOK_INTERVAL) as waiting:
+                with trio.move_on_after(POLL_INTERVAL) as waiting:
                     await latest.until(latest.has_majority)
                 for ballot in reversed(ballots):
                     if ballot.has_majority():

@@ -12,7 +12,7 @@ from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.node.lag import Lag
 from raftd.node.peers.peers import Peers
-from raftd.node.requests.asking import ask, attempt
+from raftd.node.requests.peer_calls import ask, attempt
 from raftd.node.requests.reads import Reads
 from raftd.node.sessions.ballot import Ballot
 from raftd.node.sessions.voter import Voter

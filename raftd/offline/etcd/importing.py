@@ -168,7 +168,7 @@ class EtcdSource:
         if not self._keep_leases:
             self._dropped = cursor.execute("DELETE FROM items WHERE lease != 0").rowcount
             cursor.execute("DELETE FROM leases")
-            leases.begin_anew(cursor, first_index)
+            leases.reset_all(cursor, first_index)
 
     def _refuse(self, what: str) -> NoReturn:
         raise InvalidBackup(

@@ -5,7 +5,7 @@ made it. Commands go through the log, and every node executes them. queries.py h
 
 The result of a command is small, because it is sent, hashed and kept. For this reason, the result
 of a transaction does not include the data that the transaction read. As the store keeps old
-versions, a query (`Past`) reads the same afterwards: raftd.state_machine.kv.outcome puts both
+versions, a query (`ReadAt`) reads the same afterwards: raftd.state_machine.kv.outcome puts both
 together.
 """
 
@@ -329,7 +329,7 @@ class Declined(Refused, frozen=True, tag=5):
 Result = Changed | Decided | Invalid | Refused | Declined
 
 
-def most_changes(command: BaseCommand) -> int:
+def max_changes(command: BaseCommand) -> int:
     return MAX_WIDE_CHANGES if isinstance(command, WideTransaction) else MAX_CHANGES
 
 

@@ -27,7 +27,7 @@ from raftd.state_machine.kv.commands import (
     Put,
     Remove,
     Txn,
-    most_changes,
+    max_changes,
 )
 from raftd.state_machine.kv.describe import show
 from raftd.state_machine.kv.intervals import between
@@ -107,7 +107,7 @@ def check_entry(cursor: sqlite3.Cursor, wanted: OnBehalf, feature_level: int) ->
 
 def check_on_behalf(cursor: sqlite3.Cursor, wanted: OnBehalf, operation: BaseCommand) -> None:
     """Run `check`, and also enforce the `limits` of a remote client."""
-    check(cursor, wanted.daemon_uid, operation, most_changes(wanted.command))
+    check(cursor, wanted.daemon_uid, operation, max_changes(wanted.command))
     if wanted.limits is None:
         return
     if isinstance(operation, Put) and operation.lease:

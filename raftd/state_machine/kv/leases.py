@@ -67,7 +67,7 @@ def apply(cursor: sqlite3.Cursor, entry: Committed, command: LeaseCommand) -> Ch
     return Changed(entry.index, existed)
 
 
-def begin_anew(cursor: sqlite3.Cursor, first_index: int) -> None:
+def reset_all(cursor: sqlite3.Cursor, first_index: int) -> None:
     """Turn a copied state into the initial state of a cluster whose log begins at `first_index`.
 
     All leases are deleted, so that nothing that their holders know is valid in the new cluster.

@@ -57,7 +57,7 @@ class Holders:
 
     def __init__(self, cursor: sqlite3.Cursor, most: float = math.inf) -> None:
         self._cursor = cursor
-        self._most = most
+        self._limit = most
         self._count = 0
         self._found: dict[bytes, tuple[int, set[int]]] = {}
 
@@ -79,12 +79,12 @@ class Holders:
         self._count += count
         if count > MAX_CHANGES:
             name = lock.decode(errors="backslashreplace")
-            if self._most < math.inf:
+            if self._limit < math.inf:
                 name = name[:100]  # a result is small, but released commands keep theirs
             reason = f"more than {MAX_CHANGES} keys begin with {name}/: give the lock another name"
             raise CommandRefused(Code.TOO_MANY_KEYS, reason)
-        if self._count > self._most:
-            reason = f"more than {self._most} keys begin with the names of these locks"
+        if self._count > self._limit:
+            reason = f"more than {self._limit} keys begin with the names of these locks"
             raise CommandRefused(Code.READS_TOO_MUCH, f"{reason}: compare fewer locks at a time")
         holds: dict[int, bool] = {}
         for older, (token, _, end) in enumerate(_queue(self._cursor, lock, MAX_HOLDERS)):

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import msgspec
 
 from raftd.state_machine.kv.commands import Decided, Get, Operation, Put, Range, Txn
-from raftd.state_machine.kv.queries import Item, Items, Past
+from raftd.state_machine.kv.queries import Item, Items, ReadAt
 from raftd.state_machine.kv.schema import event_id
 from raftd.state_machine.kv.transactions import branch
 
@@ -45,7 +45,7 @@ class Outcome(msgspec.Struct, frozen=True):
         return not self.failed
 
 
-def reads(txn: Txn, decided: Decided) -> Past | None:
+def reads(txn: Txn, decided: Decided) -> ReadAt | None:
     """Return the query for the values that the transaction read, or None if it read nothing."""
     failed = iter(decided.failed)
     event = event_id(decided.revision, 0)
@@ -57,7 +57,7 @@ def reads(txn: Txn, decided: Decided) -> Past | None:
     if not found:
         return None
     quick = len(found) <= _FEW and all(isinstance(read, Get) for _, read in found)
-    return Past(quick, tuple(found))
+    return ReadAt(quick, tuple(found))
 
 
 def outcome(txn: Txn, decided: Decided, pages: tuple[Items, ...]) -> Outcome:

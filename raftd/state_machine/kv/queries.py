@@ -24,7 +24,7 @@ from raftd.state_machine.kv.commands import (
 )
 
 
-class Past(msgspec.Struct, frozen=True, array_like=True, tag=8):
+class ReadAt(msgspec.Struct, frozen=True, array_like=True, tag=8):
     """Reads, each in the state after an event: see raftd.state_machine.kv.tables.
 
     `quick`: these are few, and keys that were changed a moment ago."""
@@ -132,7 +132,7 @@ class Listed(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Recall(msgspec.Struct, frozen=True, array_like=True, tag=28):
-    """Like `Past`, for what a `Transaction` has read, or what an earlier answer has `listed`."""
+    """Like `ReadAt`, for what a `Transaction` has read, or what an earlier answer has `listed`."""
 
     quick: bool
     reads: tuple[tuple[int, Select], ...]
@@ -157,7 +157,7 @@ Query = (
     Get
     | Several
     | Range
-    | Past
+    | ReadAt
     | History
     | Span
     | Following
@@ -196,7 +196,7 @@ class Rows(msgspec.Struct, frozen=True, array_like=True, tag=16):
 
 
 class Pages(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """The answer to `Past`: one page for each of its reads."""
+    """The answer to `ReadAt`: one page for each of its reads."""
 
     pages: tuple[Items, ...]
 

@@ -13,7 +13,7 @@ from raftd.state_machine.kv.queries import (
     Item,
     Items,
     Pages,
-    Past,
+    ReadAt,
     Rows,
     Trimmed,
 )
@@ -80,7 +80,7 @@ def measure(cursor: sqlite3.Cursor, wanted: Read) -> tuple[int, int]:
     return len(items), size
 
 
-def past(cursor: sqlite3.Cursor, wanted: Past, applied_index: int) -> Pages | Trimmed:
+def read_at(cursor: sqlite3.Cursor, wanted: ReadAt, applied_index: int) -> Pages | Trimmed:
     """Run each read on the state after the event whose id is paired with it."""
     first = trimmed(cursor)
     if any(event < last_event_id(first) for event, _ in wanted.reads) and first:

@@ -64,9 +64,9 @@ from raftd.state_machine.kv.queries import (
     Leased,
     Leases,
     Locks,
-    Past,
     Query,
     Queue,
+    ReadAt,
     Recall,
     Several,
     Span,
@@ -80,7 +80,7 @@ from raftd.state_machine.state_machine import Committed
 
 _TAGS = frozenset(encode(kind.__struct_config__.tag) for kind in get_args(Command | Operation))
 _QUICK = tuple(encode(each)[1:2] for each in (Get(b""), Several(()), Latest(0), DirectLeases()))
-_QUICK_PAST = encode(Past(True, ()))[1:3], encode(Recall(True, ()))[1:3]
+_QUICK_READ_AT = encode(ReadAt(True, ()))[1:3], encode(Recall(True, ()))[1:3]
 
 
 class KeyValueTables:
@@ -120,7 +120,7 @@ class KeyValueTables:
 
     def is_quick(self, query: bytes) -> bool:
         """Recognize a quick query by its tag, which follows the array byte in msgpack."""
-        return query[1:2] in _QUICK or query[1:3] in _QUICK_PAST
+        return query[1:2] in _QUICK or query[1:3] in _QUICK_READ_AT
 
     def describe(self, body: bytes) -> str:
         return describe.describe(body)
@@ -136,8 +136,8 @@ class KeyValueTables:
                 answer = reading.range_(cursor, wanted, applied_index)
             case Select() | Transaction() | Recall():
                 answer = selecting.answer(cursor, wanted, applied_index)
-            case Past():
-                answer = reading.past(cursor, wanted, applied_index)
+            case ReadAt():
+                answer = reading.read_at(cursor, wanted, applied_index)
             case History():
                 answer = history.history(cursor, wanted)
             case Following():

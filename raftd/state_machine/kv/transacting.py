@@ -22,7 +22,7 @@ from raftd.state_machine.kv.commands import (
     Remove,
     Select,
     Transaction,
-    most_changes,
+    max_changes,
 )
 from raftd.state_machine.kv.intervals import HIDDEN, between
 from raftd.state_machine.kv.queries import Found, Recall, Transacted
@@ -170,7 +170,7 @@ def run(
         if isinstance(each, Select):
             compaction.check(cursor, each.revision, entry.index - 1)
     counts = [0] * len(steps)
-    done, most = 0, most_changes(txn)
+    done, most = 0, max_changes(txn)
     is_many = len(writes) > 1 or any(isinstance(each, Remove) and each.end for each in steps)
     with undone_if_refused(cursor) if is_many else nullcontext():
         for place, write in writes.items():

@@ -74,13 +74,13 @@ def run(
     txn: Txn,
     changes: Changes,
     guard: Guard | None = None,
-    most_lock_keys: float = math.inf,
+    max_lock_keys: float = math.inf,
 ) -> Decided | Invalid:
     """Execute `txn` atomically. `guard` is called before each operation. Raises CommandRefused."""
     if (problem := problem_with(txn)) is not None:
         return Invalid(problem)
     failed: list[tuple[int, ...]] = []
-    holders = locks.Holders(cursor, most_lock_keys)
+    holders = locks.Holders(cursor, max_lock_keys)
 
     def compare(each: Txn) -> tuple[int, ...]:
         false = (

@@ -42,11 +42,11 @@ class Send(Protocol):
     """Sends one reply of a stream, and waits until the client has room for it."""
 
     async def __call__(
-        self, reply: Reply | bytes, *, patience: float | None = None, files: Sequence[int] = ()
+        self, reply: Reply | bytes, *, timeout: float | None = None, files: Sequence[int] = ()
     ) -> None:
         """Send `reply`, which is already encoded if it is bytes, with the descriptors `files`.
 
-        A client that reads nothing for `patience` seconds is disconnected. None selects the default
+        A client that reads nothing for `timeout` seconds is disconnected. None selects the default
         timeout."""
         ...
 

@@ -92,7 +92,7 @@ class Leases:
             with_file=file is True,
         ) as session:
             with self._leases.files.descriptors(session.id) as files:
-                await call.send(_state(session), patience=math.inf, files=files)
+                await call.send(_state(session), timeout=math.inf, files=files)
             queue: AbstractContextManager[None] = nullcontext()
             if lock is not None:
                 queue = self._locks.queue(
@@ -101,7 +101,7 @@ class Leases:
             with queue:
                 while True:
                     await session.next()
-                    await call.send(_state(session), patience=math.inf)
+                    await call.send(_state(session), timeout=math.inf)
 
 
 def _fields(found: Lease | Claim) -> Reply:

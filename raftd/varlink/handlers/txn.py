@@ -23,7 +23,7 @@ Positive = Annotated[int, msgspec.Meta(ge=1, le=2**63 - 1)]
 
 _NUMBERS: tuple[Subject, ...] = ("version", "created", "modified", "lease", "held")
 
-_GOES_WITH = {
+_ALLOWED_FIELDS = {
     "put": {"value", "lease"},
     "get": {"prefix", "limit"},
     "delete": {"prefix", "limit"},
@@ -107,8 +107,8 @@ def _compare(given: Compare, where: str) -> commands.Compare:
 def _operation(given: Operation, where: str) -> commands.Operation:
     values = msgspec.structs.asdict(given).items()
     present = {name for name, value in values if value is not None and value is not False}
-    kinds = present & _GOES_WITH.keys()
-    if len(kinds) != 1 or not present - kinds <= _GOES_WITH[min(kinds)]:
+    kinds = present & _ALLOWED_FIELDS.keys()
+    if len(kinds) != 1 or not present - kinds <= _ALLOWED_FIELDS[min(kinds)]:
         raise invalid(where)
     if given.limit is not None and not given.prefix:
         raise invalid(where)

@@ -157,7 +157,7 @@ def test_units_move_before_their_member_is_removed(raftctl, cluster, removals):
 def test_a_unit_that_does_not_move_prevents_no_removal(
     raftctl, daemon, cluster, removals, monkeypatch, fails
 ):
-    monkeypatch.setattr(members_units, "PATIENCE_S", 0.0)
+    monkeypatch.setattr(members_units, "MOVE_TIMEOUT_S", 0.0)
     monkeypatch.setattr(cluster, "_move", lambda: None)
     if fails:
         daemon.answers["Txn"] = Error("io.raftd.KV.NoQuorum", {"reason": "no leader"})

@@ -281,11 +281,11 @@ async def test_all_sessions_share_one_message_a_second(
         await until(lambda: not leases._renewer._is_running)
 
 
-async def test_many_sessions_hear_of_an_answer_in_several_turns(
+async def test_many_sessions_are_notified_in_batches(
     autojump_clock: MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each of them wakes a task. A leader that wakes thousands at once sends no heartbeats."""
-    monkeypatch.setattr(renewer, "TOLD_AT_ONCE", 4)
+    monkeypatch.setattr(renewer, "NOTIFY_BATCH", 4)
     told: list[int] = []
 
     class Turns(trio.abc.Instrument):

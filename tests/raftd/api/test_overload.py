@@ -8,7 +8,7 @@ import trio
 
 from raftd.api.base.access import DAEMON
 from raftd.api.base.poller import Poller
-from raftd.api.kv import audience
+from raftd.api.kv import watch_index
 from raftd.api.kv.watches import Watches
 from raftd.errors import Busy, NoQuorum
 from raftd.node.requests import dispatch, keep_alives
@@ -118,7 +118,7 @@ async def test_waiting_requests_leave_receivers_for_renewals(tmp_path):
 
 @pytest.mark.long
 async def test_watchers_beyond_the_budget_of_a_turn_get_everything_in_order(tmp_path, monkeypatch):
-    monkeypatch.setattr(audience, "MAX_SENDS", 20)
+    monkeypatch.setattr(watch_index, "MAX_SENDS", 20)
     async with running(tmp_path) as cluster, trio.open_nursery() as nursery:
         host, dice, sends = await cluster.leader(), Random(0), Counter()
         watches, received = Watches(host.node), [[] for _ in range(15)]

@@ -2,7 +2,7 @@
 
 import trio
 
-from raftd.api.auth.publishing import LOOK_INTERVAL, publish_node
+from raftd.api.auth.publishing import POLL_INTERVAL, publish_node
 from raftd.api.base.access import DAEMON
 from raftd.api.kv.store import Store
 from tests.raftd.api.test_leases import CALM
@@ -30,7 +30,7 @@ async def test_the_key_follows_a_drain_even_without_a_quorum(autojump_clock, tmp
         await leader.node.drain(host.name, drained=True, force=False, timeout=5)
         assert await values(leader, key, 0.1) == [b""]
         await Store(leader.node).delete(key, **AS_DAEMON)
-        assert await values(leader, key, LOOK_INTERVAL + 1) == [b""]
+        assert await values(leader, key, POLL_INTERVAL + 1) == [b""]
         cluster.network.isolate(host.name, cluster.names)
         await host.node.drain(None, drained=False, force=False, timeout=5)
         assert await values(leader, key, 8) == [b""]

@@ -16,8 +16,8 @@ def check(ttl, stop, election_ms):
     ttls.check_session(int(ttl * 1000), int(Margins(ttl, stop).term_s * 1000), election_ms)
 
 
-def test_the_least_ttl():
-    assert [ttls.least_ms(each) for each in (5000, 2000, 400, 20)] == [16_000, 7000, 1400, 1000]
+def test_the_minimum_ttl():
+    assert [ttls.min_ms(each) for each in (5000, 2000, 400, 20)] == [16_000, 7000, 1400, 1000]
 
 
 @pytest.mark.parametrize(

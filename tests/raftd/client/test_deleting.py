@@ -21,7 +21,7 @@ def test_a_large_prefix_is_deleted(make_client, live_path, node, monkeypatch, le
     assert [*node.items] == [b"q"]
 
 
-def test_a_failure_says_what_was_deleted_before(make_client, live_path, node, monkeypatch):
+def test_a_failure_reports_what_was_deleted_before(make_client, live_path, node, monkeypatch):
     with make_client(live_path) as client:
         client.txn([], [Put(f"p/{n}", "") for n in range(25)])
         monkeypatch.setattr(transactions, "MAX_CHANGES", 10)

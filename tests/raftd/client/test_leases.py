@@ -225,7 +225,7 @@ def test_a_session_whose_lease_has_ended_cannot_be_resumed(
         session.wait(3600)
 
 
-def test_a_program_that_has_not_looked_for_long_hears_the_newest(
+def test_a_check_after_a_long_pause_reads_the_newest_reply(
     client: Client, daemon: FakeDaemon, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The socket is full of old replies, and the newest ones come when those are read."""

@@ -80,7 +80,7 @@ async def test_the_status_line_is_sent_when_it_changes(
 ) -> None:
     line = "follower"
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(manager.tell_status, lambda: line)
+        nursery.start_soon(manager.report_status, lambda: line)
         await trio.sleep(10.5)
         assert told(systemd) == ["STATUS=follower"]
         line = "leader"
@@ -94,7 +94,7 @@ async def test_without_systemd_the_status_is_not_computed(
 ) -> None:
     monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
     with closing(ServiceManager(scheduler)) as manager:
-        await manager.tell_status(lambda: pytest.fail("nobody reads it"))
+        await manager.report_status(lambda: pytest.fail("nobody reads it"))
 
 
 @pytest.mark.system
@@ -172,7 +172,7 @@ def test_the_status_line_has_role_term_leader_and_lag(given: NodeReport, line: s
 async def test_the_watchdog_is_fed_as_soon_as_a_stalled_systemd_reads(systemd, manager):
     for _ in range(2000):
         manager.ready()
-    manager._tell("WATCHDOG=1")
+    manager._notify("WATCHDOG=1")
     systemd.settimeout(30)  # the event loop does not run meanwhile
     assert set(iter(lambda: systemd.recv(99), b"WATCHDOG=1")) == {b"READY=1"}
 

@@ -8,7 +8,7 @@ import pytest
 from raftd.api.auth.client_list import Client
 from raftd.api.auth.clients import certificates_in
 from raftd.config import authority, port_tls
-from raftd.config.credentials import Credentials, CredentialsError, shake_hands
+from raftd.config.credentials import Credentials, CredentialsError, handshake
 from raftd.config.etcd import Etcd
 from raftd.config.urls import urls
 from raftd.errors import NotPermitted, Refused
@@ -24,7 +24,7 @@ DAY = 86_400
 def shown(own, trusted, host):
     tls = ClientTls(Credentials("", *own.pair, None), {})
     server = tls.context(ssl.PROTOCOL_TLS_SERVER, ssl.CERT_NONE)
-    return shake_hands(server, ssl.create_default_context(cadata=trusted), host).getpeercert()
+    return handshake(server, ssl.create_default_context(cadata=trusted), host).getpeercert()
 
 
 def test_it_is_renewed_under_the_same_authority(tmp_path):

@@ -235,7 +235,7 @@ async def test_guessing_is_limited_and_locks_no_client_out(autojump_clock, tmp_p
         login = await one.begin("Authenticate", {"name": "app", "password": "secret"})
         await one.wait(0.5)
         assert login.status == status.OK
-        assert len(one.port.callers._of_strangers) == callers.STRANGERS_CALLS
+        assert len(one.port.callers._anonymous_calls) == callers.MAX_ANONYMOUS_CALLS
         large = stranger.raw("Authenticate", bytes(20_000), end=False)
         await stranger.wait(10)
         await stranger.wait()

@@ -62,7 +62,7 @@ async def test_the_next_client_waits_for_one_that_leaves_or_stalls(autojump_cloc
     if leaves:
         first.cancel()
     else:
-        await saving.wait(snapshots.PATIENCE)
+        await saving.wait(snapshots.WRITE_TIMEOUT)
     await saved(saving, second)
     assert nameless_files(saving) == []
 

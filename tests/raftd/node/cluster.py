@@ -210,7 +210,7 @@ class Host:
                         self.store,
                         Port(self.cluster.network, self.name),
                         self._settings,
-                        dice=random.Random(f"{self.name}{self.disk.identity.life}"),
+                        rng=random.Random(f"{self.name}{self.disk.identity.starts}"),
                         wall_clock=lambda: NOON + trio.current_time() + self.clock_error,
                         warnings=lambda: {"certificate": self.warning},
                     )

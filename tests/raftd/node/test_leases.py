@@ -79,7 +79,7 @@ async def test_a_lease_ends_in_time_if_nobody_keeps_it_alive(
         assert await keep_alive(follower, dead) == KeepAliveResponse((dead,), ())
 
 
-async def test_of_many_leases_some_end_in_each_look(
+async def test_many_leases_expire_in_batches(
     autojump_clock: MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise no node could do anything else until all of them are deleted."""
@@ -90,7 +90,7 @@ async def test_of_many_leases_some_end_in_each_look(
             await grant(host)
         left = [6]
         while left[-1]:
-            await trio.sleep(requests.LOOK_INTERVAL / 10)
+            await trio.sleep(requests.POLL_INTERVAL / 10)
             count = len(await leases(host))
             if count != left[-1]:
                 left.append(count)

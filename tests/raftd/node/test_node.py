@@ -277,7 +277,7 @@ async def test_a_follower_far_behind_is_fed_from_the_disk(
         assert await cluster[late].get("k0", stale=True) == "v" * 50
 
 
-async def test_answers_that_come_behind_the_end_are_not_heard(
+async def test_replies_after_the_session_has_ended_are_ignored(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """A node that ends for a reason of its own ends with that."""
@@ -293,7 +293,7 @@ async def test_answers_that_come_behind_the_end_are_not_heard(
             await trio.sleep(30)
             nursery.cancel_scope.cancel()
         assert follower.error is None
-        assert follower.node.peers.strangers == 0
+        assert follower.node.peers.rejections == 0
 
 
 async def test_a_cluster_in_which_nobody_wants_to_lead_serves(

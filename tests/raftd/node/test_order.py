@@ -10,7 +10,7 @@ from pathlib import Path
 import trio
 from trio.testing import MockClock
 
-from raftd.node.peers.exchange import PATIENCE
+from raftd.node.peers.exchange import TIMEOUT_FACTOR
 from raftd.raft.messages import AppendEntriesRequest, AppendEntriesResponse
 from tests.raftd.node.cluster import Cluster, Host, running, until
 
@@ -78,7 +78,7 @@ async def test_a_leader_applies_only_what_it_has_saved(
         assert await leader.get("b") == "2"
 
 
-async def test_a_request_that_the_algorithm_does_not_answer_is_given_up(
+async def test_a_request_that_the_algorithm_ignores_times_out(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """Else they would pile up for as long as a disk is stalled."""
@@ -90,7 +90,7 @@ async def test_a_request_that_the_algorithm_does_not_answer_is_given_up(
         exchange = follower.node.exchange
         request = last_entry_again(follower, ANY_ID)
         answer = exchange._answer_request(leader.name, request)
-        with trio.fail_after((PATIENCE + 2) * exchange._timeout):
+        with trio.fail_after((TIMEOUT_FACTOR + 2) * exchange._timeout):
             assert (await answer).failure == "busy"
         assert (leader.name, ANY_ID) not in exchange._unanswered
         assert follower.disk.last_index < index

@@ -211,7 +211,7 @@ async def test_a_wiped_node_cannot_make_a_majority(
         assert cluster.leaders() == []
 
 
-async def test_a_peer_at_the_wrong_address_is_not_believed(
+async def test_a_peer_at_the_wrong_address_is_rejected(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """pitfall 11: the right cluster answers, but it is another node."""
@@ -219,7 +219,7 @@ async def test_a_peer_at_the_wrong_address_is_not_believed(
         await cluster.leader()
         cluster.network.addresses = {"n2": "n3", "n3": "n2"}
         await trio.sleep(5)
-        assert sum(cluster[name].node.peers.strangers for name in cluster.names) > 0
+        assert sum(cluster[name].node.peers.rejections for name in cluster.names) > 0
         cluster.network.addresses = {}
         await cluster["n1"].put("a", "1", timeout=30)
 

@@ -9,7 +9,7 @@ import trio
 from trio.testing import MockClock
 
 from raftd.node.peers import admission
-from raftd.node.peers.peers import MAX_SAID, AnyMessage
+from raftd.node.peers.peers import MAX_WARNINGS, AnyMessage
 from raftd.raft.changes import AddMember, RemoveMember
 from raftd.raft.messages import (
     AppendEntriesRequest,
@@ -177,7 +177,7 @@ async def test_a_new_node_tells_how_it_stands_and_nothing_else(
 
 
 @pytest.mark.long
-async def test_invented_names_take_no_room(
+async def test_invented_names_use_no_memory(
     autojump_clock: MockClock, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """And what members do is logged all the same."""
@@ -192,7 +192,7 @@ async def test_invented_names_take_no_room(
         assert host.node.peers.refused == {}
         assert host.node.peers.heard.keys() == {"n2", "n3"}
         assert host.disk.known_peers == known
-        assert len(caplog.messages) - said == MAX_SAID
+        assert len(caplog.messages) - said == MAX_WARNINGS
         await ask(host, "n2", ReportRequest(), bytes(16))
         assert "n2 returned with a different node ID" in caplog.messages[-1]
         await trio.sleep(60)

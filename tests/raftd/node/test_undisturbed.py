@@ -112,7 +112,7 @@ async def test_a_node_of_another_cluster_at_the_address_of_a_member(autojump_clo
     replaced.directory = replaced.directory.with_name("of another cluster")
     await cluster.start(replaced.name)
     await trio.sleep(TIMEOUTS_S)
-    assert leader.node.peers.strangers > 0
+    assert leader.node.peers.rejections > 0
     assert leadership(replaced) == {(None, 0)}
     assert leadership(leader, other) == before
 

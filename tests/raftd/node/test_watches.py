@@ -209,7 +209,7 @@ async def test_watchers_are_woken_although_the_node_was_too_busy_at_first(
 class OneChange(Watches):
     """Of the key "k", at revision 1, for whoever reads after it was `seen`."""
 
-    crowd = SimpleNamespace(add=lambda wake: wake())
+    wakeups = SimpleNamespace(add=lambda wake: wake())
 
     def __init__(self) -> None:
         self.seen = 0
@@ -268,7 +268,7 @@ async def test_a_position_in_the_cluster_before_a_restore_is_too_old(
 
     def write(path: Path) -> None:
         old.snapshot(path)
-        database.begin_at(path, first, leases.begin_anew)
+        database.begin_at(path, first, leases.reset_all)
 
     identity = new_identity(REAL_FILES, "n1", CLUSTER_ID)
     begin = SnapshotMetadata(first - 1, 1, Configuration(("n1",)))

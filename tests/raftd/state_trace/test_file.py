@@ -47,7 +47,7 @@ def test_after_a_restart_the_trace_knows_the_last_ready_and_the_newest_event(
     tmp_path: Path,
 ) -> None:
     first = TraceFile(tmp_path / "new", "n1")
-    assert first.past("n1") is None
+    assert first.last_events("n1") is None
     for name, commit in (("Ready", 4), ("Ready", 5), ("Commit", 6)):
         first.write(TraceEvent(name, "n1", State(2, "n2", commit), "StateLeader", 9, (("n1",), ())))
     first.close()
@@ -56,10 +56,10 @@ def test_after_a_restart_the_trace_knows_the_last_ready_and_the_newest_event(
         path.read_bytes() + b'{"level":"debug","ts":17'
     )  # the node was killed while writing this line
     second = TraceFile(tmp_path / "new", "n1")
-    past = second.past("n1")
-    assert past is not None
-    assert (past.saved.name, past.saved.state) == ("Ready", State(2, "n2", 5))
-    assert (past.newest.name, past.newest.state) == ("Commit", State(2, "n2", 6))
+    last_events = second.last_events("n1")
+    assert last_events is not None
+    assert (last_events.saved.name, last_events.saved.state) == ("Ready", State(2, "n2", 5))
+    assert (last_events.newest.name, last_events.newest.state) == ("Commit", State(2, "n2", 6))
     second.close()
 
 

@@ -75,7 +75,7 @@ def test_a_new_directory_has_all_files(tmp_path: Path) -> None:
     disk = open_disk(path=path)
     assert disk.identity.name == "a"
     assert len(disk.identity.node_id) == 16
-    assert (disk.identity.cluster_id, disk.identity.life) == (CLUSTER, 1)
+    assert (disk.identity.cluster_id, disk.identity.starts) == (CLUSTER, 1)
     assert not disk.was_clean
     assert disk.notes == [f"created a new data directory {path} for a"]
     for each in (path, path / "wal", path / "snapshots"):
@@ -102,7 +102,7 @@ def test_each_start_has_a_new_incarnation() -> None:
     fourth = open_disk(files)
     assert not fourth.was_clean
     lives = [disk.identity for disk in (first, second, third, fourth)]
-    assert [each.life for each in lives] == [1, 2, 3, 4]
+    assert [each.starts for each in lives] == [1, 2, 3, 4]
     assert len({(each.name, each.node_id, each.cluster_id) for each in lives}) == 1
 
 
@@ -232,7 +232,7 @@ def test_an_interrupted_creation_is_repeated() -> None:
             continue
         break
     assert failures > 20
-    assert disk.identity.life == 1
+    assert disk.identity.starts == 1
     files.capacity = None
     disk.save(HardState(1), entries(1, 3))
     assert view(open_disk(files.killed())).log == tuple(each.record for each in entries(1, 3))

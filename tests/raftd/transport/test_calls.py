@@ -268,7 +268,7 @@ async def test_an_address_that_makes_no_sense_is_unreachable(address: str) -> No
         assert not caught.value.sent
 
 
-async def test_plaintext_must_be_allowed_to_who_dials(
+async def test_plaintext_must_be_allowed_on_the_dialing_node(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whatever address the other members have for it."""

@@ -28,7 +28,7 @@ async def as_member(node):
     )
 
 
-async def test_who_does_not_finish_the_handshake_is_disconnected(monkeypatch, caplog):
+async def test_a_caller_that_does_not_finish_the_handshake_is_disconnected(monkeypatch, caplog):
     async with pair() as (a, b):
         link = b._dialer("a").link
         monkeypatch.setattr(acceptor, "HANDSHAKE_TIMEOUT", 0.05)
@@ -82,7 +82,7 @@ async def test_a_member_that_breaks_the_protocol_is_disconnected(name):
         assert await b.call("a", b"x", 5) == b"x"
 
 
-async def test_a_member_that_never_reads_its_answers_is_disconnected(monkeypatch):
+async def test_a_member_that_never_reads_its_responses_is_disconnected(monkeypatch):
     monkeypatch.setattr(server, "SEND_TIMEOUT", 0.05)
     async with pair() as (a, _), await as_member(a) as stream:
         await stream.send_all(REQ_HELLO)

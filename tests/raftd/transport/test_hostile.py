@@ -121,7 +121,7 @@ async def test_requests_without_waiting_for_answers() -> None:
             await receive_exactly(stream, int.from_bytes(header, "big"))
 
 
-async def test_a_client_that_never_reads_its_answers_is_disconnected(
+async def test_a_client_that_never_reads_its_responses_is_disconnected(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(answering, "SEND_TIMEOUT", 0.05)

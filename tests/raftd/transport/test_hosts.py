@@ -114,7 +114,7 @@ async def test_each_address_of_a_name_is_tried_and_reported(names, scheme):
         )
 
 
-async def test_another_node_at_the_first_address_is_passed_over(names):
+async def test_another_node_at_the_first_address_is_skipped(names):
     names["a"] = ["127.0.0.2", "127.0.0.3"]
     async with (
         node("tls+tcp://127.0.0.3:0") as server,
@@ -128,7 +128,7 @@ async def test_another_node_at_the_first_address_is_passed_over(names):
 
 
 @both_schemes
-async def test_an_address_that_does_not_answer_is_passed_over(names, scheme, monkeypatch):
+async def test_an_unresponsive_address_is_skipped(names, scheme, monkeypatch):
     names["a"] = ["127.0.0.2", "127.0.0.3"]
     async with node(f"{scheme}://127.0.0.3:0") as server, node() as client:
         full = ("127.0.0.2", port_of(server))

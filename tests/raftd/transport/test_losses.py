@@ -5,7 +5,7 @@ import trio
 from raftd.transport.troubles import LossDetector, loses_large
 
 
-async def test_only_repeated_losses_between_answers_count(autojump_clock):
+async def test_only_repeated_losses_between_responses_count(autojump_clock):
     losses = LossDetector()
     for _ in range(5):  # a dead peer
         losses.lost(5000)

@@ -61,7 +61,7 @@ async def test_a_link_that_is_slower_than_expected_has_more_time_with_each_attem
         assert peer.MIN_RATE < client._peers["a"]._rate < peer.EXPECTED_RATE
 
 
-async def test_a_peer_that_was_away_is_not_taken_for_slow(
+async def test_a_peer_that_was_down_is_not_considered_slow(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(peer, "DEAD_TIMEOUT", 0.03)
@@ -82,7 +82,7 @@ async def test_a_peer_that_was_away_is_not_taken_for_slow(
                 await trio.sleep(0.005)
 
 
-async def test_others_do_not_wait_behind_what_takes_long() -> None:
+async def test_small_requests_do_not_wait_behind_large_ones() -> None:
     """They use a second connection. Bulk requests, which must stay in order, use the first one."""
     handled: list[bytes] = []
 
@@ -120,7 +120,7 @@ async def test_without_a_second_connection_others_wait() -> None:
         assert await large == bytes(10)
 
 
-async def test_a_dead_connection_is_replaced_however_much_is_on_its_way(
+async def test_a_dead_connection_is_replaced_regardless_of_the_bytes_in_flight(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(peer, "DEAD_TIMEOUT", 0.03)

@@ -70,7 +70,7 @@ async def _is_refused(caller: Transport, name: str, address: str) -> str:
     return reasons[-1]
 
 
-async def test_members_hear_each_other(place: Path) -> None:
+async def test_members_can_call_each_other(place: Path) -> None:
     echo, senders = Echo(), []
     async with (
         transport(echo, LISTEN, credentials=of(place, "node1"), senders=senders) as server,

@@ -64,14 +64,14 @@ def test_no_answer_is_made_while_an_earlier_one_waits(replies: Replies) -> None:
     assert slots[3].has_room
 
 
-def test_waiting_answers_are_resumed_when_the_connection_breaks(replies: Replies) -> None:
+def test_waiting_replies_are_resumed_when_the_connection_breaks(replies: Replies) -> None:
     slots = [replies.take_slot(1) for _ in range(100)]
     made: list[ReplySlot] = []
     replies.fill(slots[1], LARGE)
     for slot in slots[2:]:
         assert not slot.has_room
         slot.when_room(partial(made.append, slot))
-    replies.break_off()
+    replies.abort()
     replies.resume()
     assert made == slots[2:]
     assert all(slot.is_gone and not slot.has_room for slot in slots)

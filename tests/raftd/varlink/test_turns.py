@@ -174,7 +174,7 @@ async def test_many_small_replies_of_streams_share_a_turn(
         for client in clients:
             await client.send(call_bytes(READ_LOG, {"first": 1, "follow": True}, more=True))
         await wait_all_tasks_blocked()
-        turns = count(monkeypatch, "_give_more_turns")
+        turns = count(monkeypatch, "_run_more_turns")
         node.append()
         for client in clients:
             assert error_name(await client.receive()) is None

@@ -7,7 +7,7 @@ import threading
 from raftd.state_machine.kv import commands, outcome, queries
 from raftd.state_machine.kv.commands import Range, Txn
 from raftd.state_machine.kv.outcome import Outcome
-from raftd.state_machine.kv.queries import Events, Item, Items, Pages, Past, Trimmed
+from raftd.state_machine.kv.queries import Events, Item, Items, Pages, ReadAt, Trimmed
 from raftd.state_machine.kv.schema import last_event_id
 from raftd.state_machine.sqlite import SqliteState
 from raftd.state_machine.state_machine import Committed
@@ -68,7 +68,7 @@ def at(
     store: SqliteState, revision: int, read: commands.Read | None = None
 ) -> tuple[Item, ...] | Trimmed:
     """What there was after `revision`; all keys if there is no `read`."""
-    query = Past(False, ((last_event_id(revision), read or Range(b"")),))
+    query = ReadAt(False, ((last_event_id(revision), read or Range(b"")),))
     found = queries.decode_answer(_ask(store, query))
     if isinstance(found, Trimmed):
         return found

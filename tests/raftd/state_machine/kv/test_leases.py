@@ -27,7 +27,7 @@ from raftd.state_machine.kv.commands import (
     Refused,
     Txn,
 )
-from raftd.state_machine.kv.leases import FOUNDING, FOUNDING_CLOSED, begin_anew
+from raftd.state_machine.kv.leases import FOUNDING, FOUNDING_CLOSED, reset_all
 from raftd.state_machine.kv.queries import History, Lease
 from raftd.state_machine.sqlite import SqliteState
 from tests.raftd.state_machine.kv.store import TERM, ask, history, leases, run
@@ -195,7 +195,7 @@ def test_numbers_that_the_tables_cannot_store(store: SqliteState, number: int) -
 def begin(store: SqliteState, path: Path) -> SqliteState:
     """The state of a new cluster that is made from what is in the store."""
     store.snapshot(path / "snapshot")
-    database.begin_at(path / "snapshot", FIRST, begin_anew)
+    database.begin_at(path / "snapshot", FIRST, reset_all)
     made = SqliteState(path / "new")
     made.restore(path / "snapshot")
     return made
@@ -236,13 +236,13 @@ def test_a_cluster_made_from_older_data_grants_no_lease_until_the_leader_ends_th
     made.close()
 
 
-def test_a_cluster_made_from_older_data_twice_begins_with_one_lease(
+def test_a_cluster_that_is_restored_twice_starts_with_one_lease(
     store: SqliteState, tmp_path: Path
 ) -> None:
     made = begin(store, tmp_path)
     (tmp_path / "again").mkdir()
     made.snapshot(tmp_path / "again" / "snapshot")
-    database.begin_at(tmp_path / "again" / "snapshot", 2 * FIRST, begin_anew)
+    database.begin_at(tmp_path / "again" / "snapshot", 2 * FIRST, reset_all)
     made.restore(tmp_path / "again" / "snapshot")
     first = Lease(FOUNDING, 2 * FIRST - 1, 60_000, 0, FOUNDING_CLOSED, "", 0)
     assert leases(made) == {FOUNDING: first}

@@ -11,7 +11,7 @@ from trio.testing import MockClock
 
 from raftd.errors import Busy, CallFailed, NoQuorum, OutcomeUnknown, Refused
 from raftd.node.peers.peers import AnyMessage, PeerRefused, Peers
-from raftd.node.requests.asking import ask
+from raftd.node.requests.peer_calls import ask
 from raftd.scheduler.future import Future
 from raftd.transport.transport import Unreachable
 from raftd.wire.client_messages import DrainRequest, DrainResponse, FailedResponse, ReportRequest

@@ -1,4 +1,4 @@
-"""`Crowd` wakes many tasks a few at a time.
+"""`WakeQueue` wakes many tasks a few at a time.
 
 trio runs all tasks that are ready before it polls sockets and timers again. With ten thousand ready
 tasks, a leader would send no heartbeat for a second.
@@ -13,14 +13,14 @@ import trio
 
 from raftd.scheduler.scheduler import Scheduler
 
-AT_ONCE = 128
+BATCH_SIZE = 128
 
 
-class Crowd:
+class WakeQueue:
     def __init__(self, scheduler: Scheduler) -> None:
         self._scheduler = scheduler
         self._waiting: deque[Callable[[], object]] = deque()
-        self._left = AT_ONCE
+        self._left = BATCH_SIZE
 
     def add(self, wake: Callable[[], object]) -> None:
         """Call `wake` now, or in one of the next turns."""
@@ -29,25 +29,25 @@ class Crowd:
             wake()
             return
         if not self._waiting:
-            self._scheduler.next(self._proceed)
+            self._scheduler.next(self._wake_batch)
         self._waiting.append(wake)
 
-    def _proceed(self) -> None:
-        for _ in range(min(AT_ONCE, len(self._waiting))):
+    def _wake_batch(self) -> None:
+        for _ in range(min(BATCH_SIZE, len(self._waiting))):
             self._waiting.popleft()()
         if self._waiting:
-            self._scheduler.next(self._proceed)
+            self._scheduler.next(self._wake_batch)
         else:
-            self._left = AT_ONCE
+            self._left = BATCH_SIZE
 
 
 class Signal:
-    """Like trio.Event, but a `Crowd` may wake the waiting task some turns after `set`."""
+    """Like trio.Event, but a `WakeQueue` may wake the waiting task some turns after `set`."""
 
-    __slots__ = ("_crowd", "_event", "_is_set")
+    __slots__ = ("_event", "_is_set", "_wakeups")
 
-    def __init__(self, crowd: Crowd) -> None:
-        self._crowd = crowd
+    def __init__(self, wakeups: WakeQueue) -> None:
+        self._wakeups = wakeups
         self._event = trio.Event()
         self._is_set = False
 
@@ -57,7 +57,7 @@ class Signal:
     def set(self) -> None:
         if not self._is_set:
             self._is_set = True
-            self._crowd.add(self._event.set)
+            self._wakeups.add(self._event.set)
 
     async def wait(self) -> None:
         await self._event.wait()

@@ -1,4 +1,4 @@
-"""An index of watchers by key. `Audience.pass_on` delivers new changes to the matching watchers.
+"""An index of watchers by key. `WatchIndex.pass_on` delivers new changes to matching watchers.
 
 Watchers are indexed by key or prefix. The watcher of an interval is indexed by the common prefix of
 the interval, together with its `Scope`. Watchers with the same scope share the work.
@@ -43,7 +43,7 @@ class Watcher(Protocol):
 W = TypeVar("W", bound=Watcher)
 
 
-class Audience(Generic[W]):
+class WatchIndex(Generic[W]):
     def __init__(self) -> None:
         self._watches: dict[Watched, dict[Scope | None, dict[W, None]]] = {}
 
@@ -95,12 +95,12 @@ class Audience(Generic[W]):
         self, keys: list[bytes]
     ) -> Iterator[tuple[Scope | None, Iterable[W], list[tuple[int, int]]]]:
         """Yield each group of watchers that see the same slices of these sorted keys."""
-        for watched, run in self._who_watch(keys).items():
+        for watched, run in self._matching(keys).items():
             for scope, watches in self._watches[watched].items():
                 if runs := [run] if scope is None else intervals.runs(keys, scope.key, scope.end):
                     yield scope, watches, runs
 
-    def _who_watch(self, keys: list[bytes]) -> dict[Watched, tuple[int, int]]:
+    def _matching(self, keys: list[bytes]) -> dict[Watched, tuple[int, int]]:
         """Map each watched key or prefix to the slice of these sorted keys that it matches."""
         lengths = {len(key) for key, prefix in self._watches if prefix}
         candidates: Iterable[Watched] = self._watches
