@@ -13,7 +13,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark the test before -m selects by marker, and before xdist appends a group to its id."""
+    """Mark the test before -m selects by marker."""
     if item.nodeid in TESTS:
         item.add_marker(pytest.mark.safety)
         item.config.stash[SAFETY_TESTS][item.nodeid] = item
