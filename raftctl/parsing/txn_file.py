@@ -32,7 +32,7 @@ _BYTES = {"key", "value", "put", "get", "delete"}
 _ETCD_NAMES = {"if": "compare", "success": "then", "else": "otherwise", "failure": "otherwise"}
 
 
-class _Invalid(Exception):
+class _Error(Exception):
     def __init__(self, where: str, message: str) -> None:
         super().__init__(f"{where.lstrip('.')}: {message}" if where else message)
 
@@ -45,7 +45,7 @@ def read(file: str, *, base64: bool) -> dict[str, Any]:
     try:
         # An object becomes a tuple of pairs, because a dict would hide a repeated field.
         return _Reader(base64).txn(json.loads(data, object_pairs_hook=tuple), "")
-    except _Invalid as wrong:
+    except _Error as wrong:
         message = f"{file}: {wrong}"
     except json.JSONDecodeError as error:
         place = excerpt(error.doc, error.lineno, error.colno)
@@ -68,13 +68,13 @@ class _Reader:
 
     def txn(self, given: object, where: str) -> dict[str, Any]:
         if not isinstance(given, tuple):
-            raise _Invalid(where, 'expected one object with "compare", "then" and "otherwise"')
+            raise _Error(where, 'expected one object with "compare", "then" and "otherwise"')
         return self._fields(given, where, _LISTS)
 
     def _compare(self, given: object, where: str) -> dict[str, Any]:
         found = self._fields(given, where, COMPARE)
         if "key" not in found:
-            raise _Invalid(where, '"key" is missing')
+            raise _Error(where, '"key" is missing')
         _one_of(_SUBJECTS, found, where)
         return found
 
@@ -83,32 +83,32 @@ class _Reader:
         kind = _one_of(tuple(_ALLOWED_FIELDS), found, where)
         for name, value in found.items():
             if name not in {kind, *_ALLOWED_FIELDS[kind]}:
-                raise _Invalid(f"{where}.{name}", f'cannot be used with "{kind}"; remove it')
+                raise _Error(f"{where}.{name}", f'cannot be used with "{kind}"; remove it')
             if name in {"lease", "limit"} and value < 1:
-                raise _Invalid(f"{where}.{name}", f"is {value}; specify 1 or more, or omit it")
+                raise _Error(f"{where}.{name}", f"is {value}; specify 1 or more, or omit it")
         if kind == "put" and "value" not in found:
-            raise _Invalid(where, '"put" needs "value"')
+            raise _Error(where, '"put" needs "value"')
         if "limit" in found and "prefix" not in found:
-            raise _Invalid(where, '"limit" needs "prefix": true')
+            raise _Error(where, '"limit" needs "prefix": true')
         return found
 
     def _fields(self, given: object, where: str, known: tuple[str, ...]) -> dict[str, Any]:
         """Validate the fields of an object. Drop null and false, which equal an absent field."""
         if not isinstance(given, tuple):
-            raise _Invalid(where, f"is {_shown(given)}; expected an object in braces")
+            raise _Error(where, f"is {_shown(given)}; expected an object in braces")
         found: dict[str, Any] = {}
         for name, value in given:
             if name not in known:
-                raise _Invalid(where, f"unknown field {_shown(name)}; {_advice(name, known)}")
+                raise _Error(where, f"unknown field {_shown(name)}; {_advice(name, known)}")
             if name in found:
-                raise _Invalid(f"{where}.{name}", "duplicate field; remove one")
+                raise _Error(f"{where}.{name}", "duplicate field; remove one")
             found[name] = None if value is None else self._value(name, value, f"{where}.{name}")
         return {name: each for name, each in found.items() if each is not None}
 
     def _value(self, name: str, value: Any, where: str) -> object:
         def require(holds: bool, what: str) -> None:
             if not holds:
-                raise _Invalid(where, f"is {_shown(value)}; expected {what}")
+                raise _Error(where, f"is {_shown(value)}; expected {what}")
 
         if name == "txn":
             return self.txn(value, where)
@@ -135,18 +135,16 @@ class _Reader:
         try:
             return encoding.wire(arguments.argument(text, where, base64=True))
         except (click.UsageError, UnicodeError):
-            raise _Invalid(
-                where, f"{_shown(text)} is not base64, which --base64 requires"
-            ) from None
+            raise _Error(where, f"{_shown(text)} is not base64, which --base64 requires") from None
 
 
 def _one_of(names: tuple[str, ...], found: dict[str, Any], where: str) -> str:
     given = tuple(name for name in names if name in found)
     if len(given) > 1:
-        raise _Invalid(where, f"has {_listed(given)}; use a separate object for each")
+        raise _Error(where, f"has {_listed(given)}; use a separate object for each")
     if not given:
         choices = _listed(names).replace('"absent"', '"absent": true')
-        raise _Invalid(where, f"needs one of {choices}")
+        raise _Error(where, f"needs one of {choices}")
     return given[0]
 
 

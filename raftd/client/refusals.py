@@ -38,31 +38,29 @@ class _Fields(dict[str, Any]):
         return found if isinstance(found, int) else 0
 
 
-def _unknown_method(fields: _Fields) -> errors.CallFailed:
-    return errors.Refused(f"the daemon does not support {fields['method']}: upgrade and restart it")
+def _unknown_method(reply: _Fields) -> errors.CallFailed:
+    return errors.Refused(f"the daemon does not support {reply['method']}: upgrade and restart it")
 
 
 _EXCEPTIONS: dict[str, Callable[[_Fields], errors.CallFailed]] = {
-    "NoQuorum": lambda fields: errors.NoQuorum(
-        f"no quorum: {fields['reason']}; run `raftctl status` to check the members"
+    "NoQuorum": lambda reply: errors.NoQuorum(
+        f"no quorum: {reply['reason']}; run `raftctl status` to check the members"
     ),
-    "OutcomeUnknown": lambda fields: errors.OutcomeUnknown(f"{fields['reason']}; {OUTCOME_HINT}"),
-    "Busy": lambda fields: errors.Busy(
-        f"busy: {fields['reason']}; nothing was changed: try again later"
+    "OutcomeUnknown": lambda reply: errors.OutcomeUnknown(f"{reply['reason']}; {OUTCOME_HINT}"),
+    "Busy": lambda reply: errors.Busy(
+        f"busy: {reply['reason']}; nothing was changed: try again later"
     ),
-    "TooLarge": lambda fields: errors.TooLarge(fields.number("size"), fields.number("limit")),
-    "Trimmed": lambda fields: errors.Trimmed(fields.number("first")),
-    "Invalid": lambda fields: errors.Invalid(str(fields["reason"])),
-    "Refused": lambda fields: errors.Refused(
-        f"refused: {fields['reason']}", code=fields.get("code")
+    "TooLarge": lambda reply: errors.TooLarge(reply.number("size"), reply.number("limit")),
+    "Trimmed": lambda reply: errors.Trimmed(reply.number("first")),
+    "Invalid": lambda reply: errors.Invalid(str(reply["reason"])),
+    "Refused": lambda reply: errors.Refused(f"refused: {reply['reason']}", code=reply.get("code")),
+    "NotPermitted": lambda reply: errors.NotPermitted(f"not permitted: {reply['reason']}"),
+    "Lost": lambda reply: errors.LeaseLost(reply.number("lease"), str(reply["reason"])),
+    protocol.INVALID_PARAMETER: lambda reply: errors.Invalid(
+        f"the daemon rejected the parameter {reply['parameter']} of {reply['method']}"
     ),
-    "NotPermitted": lambda fields: errors.NotPermitted(f"not permitted: {fields['reason']}"),
-    "Lost": lambda fields: errors.LeaseLost(fields.number("lease"), str(fields["reason"])),
-    protocol.INVALID_PARAMETER: lambda fields: errors.Invalid(
-        f"the daemon rejected the parameter {fields['parameter']} of {fields['method']}"
-    ),
-    protocol.TOO_MANY_CONNECTIONS: lambda fields: errors.Busy(
-        f"busy: the daemon has reached its limit of {fields['limit']} connections"
+    protocol.TOO_MANY_CONNECTIONS: lambda reply: errors.Busy(
+        f"busy: the daemon has reached its limit of {reply['limit']} connections"
         " (limits.connections); nothing was changed: try again later"
     ),
     protocol.METHOD_NOT_FOUND: _unknown_method,

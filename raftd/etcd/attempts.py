@@ -83,9 +83,7 @@ class LoginLimiter:
     ) -> bool:
         async with self._thread:
             began = trio.current_time()
-            with trio.CancelScope(
-                shield=True
-            ):  # a failure counts even if the requester disconnects
+            with trio.CancelScope(shield=True):  # a failure counts even if the client disconnects
                 is_right = await verify()
             if not is_right:
                 self._count_failure(requester, name, began)

@@ -11,7 +11,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 
-from raftd.api.base.limits import LOW_MEMORY_BYTES
+from raftd.api.base.limits import MIN_QUOTA
 from raftd.http.connection import Connection
 from raftd.http.output import Pieces
 
@@ -162,7 +162,7 @@ class Exchange(ABC):
     def has_room(self) -> bool:
         if self.is_gone or self.unsent >= ROOM_BYTES:
             return False
-        return self.connection.unsent < LOW_MEMORY_BYTES or self.connection.has_room
+        return self.connection.unsent < MIN_QUOTA or self.connection.has_room
 
     def when_room(self, resume: Callable[[], None]) -> None:
         if self.is_gone:

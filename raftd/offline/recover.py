@@ -251,13 +251,11 @@ def _finish(directory: Path, invited: dict[str, str]) -> None:
 
 def _name_for_old_data(directory: Path) -> str:
     """Return a new directory name for the old data, or that of an interrupted replacement."""
-    existing = [
-        name for name in REAL_FILES.listdir(directory) if name.startswith("before-recover-")
-    ]
-    if existing and replacing.is_unfinished(REAL_FILES, directory):
-        return existing[-1]
+    names = [name for name in REAL_FILES.listdir(directory) if name.startswith("before-recover-")]
+    if names and replacing.is_unfinished(REAL_FILES, directory):
+        return names[-1]
     name = f"before-recover-{offline.timestamp()}"
-    return f"{name}-{len(existing) + 1}" if name in existing else name
+    return f"{name}-{len(names) + 1}" if name in names else name
 
 
 def _write_state(stopped: Stopped, loaded: DirectoryContents, path: Path) -> None:

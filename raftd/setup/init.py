@@ -147,9 +147,7 @@ def _write_files(
         say.warning(warning.partition(": ")[2])
     for line in hosts.unknown(members):
         say.warning(line)
-    _print_next_steps(
-        members, written, directory, _same_command(given, tls, trust_network, cluster)
-    )
+    _print_steps(members, written, directory, _same_command(given, tls, trust_network, cluster))
 
 
 def _host(url: str) -> str:
@@ -169,7 +167,7 @@ def _same_command(given: tuple[str, ...], tls: bool, trusted: bool, cluster: str
     return " ".join(words)
 
 
-def _print_next_steps(
+def _print_steps(
     members: dict[str, str], written: list[str], directory: Path | None, command: str
 ) -> None:
     count = len(members)

@@ -76,17 +76,15 @@ class TracedRaft(Raft):
         self._answers_heartbeat = False
         self._emit("InitState")
 
-    def _durable(self, last_events: LastEvents | None) -> State:
+    def _durable(self, recent: LastEvents | None) -> State:
         """Return the state from which the specification restarts this server. If it was killed
         after a save, but before it had traced that, write the missing "Ready" now."""
-        if last_events is None:
+        if recent is None:
             return State()
-        if self._is_saved(last_events.saved) or not self._is_saved(last_events.newest):
-            return last_events.saved.state
-        self._sink.write(
-            msgspec.structs.replace(last_events.newest, name="Ready", msg=None, prop=None)
-        )
-        return last_events.newest.state
+        if self._is_saved(recent.saved) or not self._is_saved(recent.newest):
+            return recent.saved.state
+        self._sink.write(msgspec.structs.replace(recent.newest, name="Ready", msg=None, prop=None))
+        return recent.newest.state
 
     def _is_saved(self, event: TraceEvent) -> bool:
         """Return whether the disk has the state in which this event left the server."""

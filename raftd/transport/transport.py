@@ -32,7 +32,7 @@ __all__ = ["AddressInUse", "CannotListen", "Handler", "Transport", "Unreachable"
 
 log = logging.getLogger("raftd.transport")
 
-CONGESTION_BYTES = 16 << 10
+BACKLOG_BYTES = 16 << 10
 """While this many bytes are in flight, other requests use a second connection. Sending them takes
 half a second on the slowest link."""
 RECEIVERS = 48
@@ -281,15 +281,11 @@ class Transport:
         if self._server is not None and self._server.is_waiting:
             # Otherwise this node could become a leader that no follower can ask.
             return Future.failed(NotConnected("this node is waiting for its listen address"))
-        if known.in_flight + len(request) >= CONGESTION_BYTES:
+        if known.in_flight + len(request) >= BACKLOG_BYTES:
             secondary = self._secondary.get(peer)
             if secondary is None:  # connect now: soon the packets for it would wait, or be lost
                 secondary = self._secondary[peer] = self._peer(peer, known.address)
-            if (
-                known.in_flight >= CONGESTION_BYTES
-                and not bulk
-                and secondary.refusal(request) is None
-            ):
+            if known.in_flight >= BACKLOG_BYTES and not bulk and secondary.refusal(request) is None:
                 known = secondary
         return known.call(request, timeout, bulk=bulk)
 

@@ -18,7 +18,7 @@ from typing import Any
 import msgspec
 import trio
 
-from raftd.api.base.limits import LOW_MEMORY_BYTES, Limits, Memory
+from raftd.api.base.limits import MIN_QUOTA, Limits, Memory
 
 logger = logging.getLogger("raftd.varlink")
 
@@ -48,7 +48,7 @@ class ReplySlot(msgspec.Struct, eq=False):
     @property
     def has_room(self) -> bool:
         replies = self.replies
-        if replies.unsent < LOW_MEMORY_BYTES and not (replies.broken or replies.waiting):
+        if replies.unsent < MIN_QUOTA and not (replies.broken or replies.waiting):
             return True
         return replies.has_room(self)
 
@@ -98,7 +98,7 @@ class Replies:
     @property
     def most(self) -> int:
         """How many bytes may be held before calls and answers must wait."""
-        return LOW_MEMORY_BYTES if self._memory.is_short else self._limits.message_bytes
+        return MIN_QUOTA if self._memory.is_short else self._limits.message_bytes
 
     def take_slot(self, size: int, *, oneway: bool = False) -> ReplySlot:
         """Add a slot for a call of `size` bytes, which have already been counted."""
@@ -157,12 +157,7 @@ class Replies:
         """Send like `send_part`, but without waiting. Return False if another reply must go first,
         or if the part is large: sending it to all clients concurrently would take too much
         memory."""
-        if (
-            self._sending
-            or not self.slots
-            or self.slots[0] is not slot
-            or len(part) > LOW_MEMORY_BYTES
-        ):
+        if self._sending or not self.slots or self.slots[0] is not slot or len(part) > MIN_QUOTA:
             return False
         if self._take(len(part)):
             self.unsent += len(part)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 from functools import partial
 
-from raftd.transport.transport import CONGESTION_BYTES
+from raftd.transport.transport import BACKLOG_BYTES
 
 PACKET_BYTES = 1400
 LOSS = 0.3
@@ -57,7 +57,7 @@ def repair(world):
 
 
 class _SmallOnly:
-    """A link with a wrong MTU. Below `CONGESTION_BYTES`, a lost message shares its connection
+    """A link with a wrong MTU. Below `BACKLOG_BYTES`, a lost message shares its connection
     with the heartbeats, and blocks them until the transport connects again."""
 
     def __init__(self, world, unit):
@@ -67,7 +67,7 @@ class _SmallOnly:
 
     def __call__(self, size):
         now = self._world.now
-        if PACKET_BYTES < size < CONGESTION_BYTES and now >= self._blocked_until:
+        if PACKET_BYTES < size < BACKLOG_BYTES and now >= self._blocked_until:
             self._blocked_until = now + 2 * self._unit
         return math.inf if size > PACKET_BYTES or now < self._blocked_until else 0.0
 

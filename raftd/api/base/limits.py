@@ -13,7 +13,7 @@ STATUS_TIMEOUT_MS = 1000
 MAX_TIMEOUT_MS = 60_000
 MAX_MESSAGE_BYTES = 4 << 20
 """The maximum size of one call, unless the entry size limit requires more."""
-LOW_MEMORY_BYTES = 64 << 10
+MIN_QUOTA = 64 << 10
 """The bytes that a connection may still hold when memory is low."""
 
 
@@ -76,7 +76,7 @@ class OutOfMemory(Exception):
 
 class Memory:
     """The bytes that all connections share. The last quarter is reserved for connections that hold
-    at most `LOW_MEMORY_BYTES`, so many large calls cannot block small ones."""
+    at most `MIN_QUOTA`, so many large calls cannot block small ones."""
 
     def __init__(self, size: int) -> None:
         self.free = size
@@ -93,7 +93,7 @@ class Memory:
         """Take `size` bytes for a connection that holds `held` bytes. Returns False and takes
         nothing if there are too few. A negative size gives bytes back."""
         is_scarce = size > self.free - self._reserve
-        if is_scarce and size > 0 and (size > self.free or held + size > LOW_MEMORY_BYTES):
+        if is_scarce and size > 0 and (size > self.free or held + size > MIN_QUOTA):
             return False
         self.free -= size
         return True

@@ -125,7 +125,7 @@ class _ServiceFindings:
         if culprit.cannot_start and condition is Condition.OVERDUE:
             culprit = holder
         cause = f"the service is down; {self._detailed([holder, *others])}"
-        return finding("service-down", self._unit, cause, self._log_command(culprit), culprit.node)
+        return finding("service-down", self._unit, cause, self._log_hint(culprit), culprit.node)
 
     def held(self) -> Finding:
         node, command = self._holder.node, f"raftctl units resume {self._name}"
@@ -176,11 +176,7 @@ class _ServiceFindings:
         node, broken = self._holder.node, [*filter(self._service.is_faulty, self._standbys)]
         why, (command, host) = "no other host runs its agent", self._missing_agent({node})
         if broken:
-            why, command, host = (
-                self._detailed(broken),
-                self._log_command(broken[0]),
-                broken[0].node,
-            )
+            why, command, host = self._detailed(broken), self._log_hint(broken[0]), broken[0].node
             why += "; fix the problem there"
             if any(each.status is Status.BROKEN for each in broken):
                 why += f", then run `raftctl units reset-failed {self._name}`"
@@ -281,7 +277,7 @@ class _ServiceFindings:
         phase = report.phase if report.is_busy and report.phase != CLAIMING else "starting"
         return f"has been {phase} for {duration(self._service.changing_ms(self._now_ms))}"
 
-    def _log_command(self, candidate: Candidate) -> str:
+    def _log_hint(self, candidate: Candidate) -> str:
         """Return the command that shows why the set does not run on the candidate's host."""
         if self._service.report(candidate).fence == FENCE_MISSING:
             return _FENCES

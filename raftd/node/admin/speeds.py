@@ -20,10 +20,10 @@ from raftd.node.peers.peers import PeerRefused, Peers
 from raftd.raft import quorum
 from raftd.raft.configuration import Configuration
 from raftd.raft.state import Settings
-from raftd.transport.transport import CONGESTION_BYTES, Unreachable
+from raftd.transport.transport import BACKLOG_BYTES, Unreachable
 from raftd.wire.client_messages import ReportRequest
 
-PROBE_BYTES = CONGESTION_BYTES
+PROBE_BYTES = BACKLOG_BYTES
 """This exceeds every MTU. It also makes heartbeats use a second connection, so a probe that is lost
 does not block them."""
 MAX_PAUSE = 0.23

@@ -41,9 +41,7 @@ from raftd.state_machine.state_machine import ID_BYTES, Command, encode_command
 from raftd.wire.client_messages import MAX_FORWARDED
 
 LATE = "timed out waiting for a majority of the voters"
-BACKLOG_FULL = (
-    "too many earlier writes are waiting for a majority (uncommitted_bytes); try again later"
-)
+OVERLOAD = "too many earlier writes are waiting for a majority (uncommitted_bytes); try again later"
 
 
 class Writes:
@@ -91,7 +89,7 @@ class Writes:
         if size > self._size.safe and size > self._size.limit:
             return Future.failed(TooLarge(size, self._size.limit))
         if oldest is not None and self._proposed_bytes - oldest.bytes_before > self._waiting_bytes:
-            return Future.failed(Busy(BACKLOG_FULL))
+            return Future.failed(Busy(OVERLOAD))
         if not self._queue:  # once for all that arrive together
             self._sweep.watch()
         self._scheduler.soon(self._submit)
