@@ -93,11 +93,16 @@ class Future(Generic[T]):
         return self._value  # type: ignore[return-value]  # set when it was done
 
     def when_done(self, callback: Callable[[Future[T]], None]) -> None:
-        """Call `callback` with this future when it is done. A future has one callback."""
+        """Call `callback` with this future when it is done. Only one callback may be pending."""
         if self.is_done:
             callback(self)
         else:
+            assert self._callback is None, "the future already has a callback"
             self._callback = callback
+
+    def discard_callback(self) -> None:
+        """Remove the pending callback, if any. Tasks that await the future still get its result."""
+        self._callback = None
 
     def follow(self, other: Future[T]) -> None:
         """Copy the result of `other`, which must be done."""

@@ -340,7 +340,7 @@ def release_tasks(calls: Iterable[Call]) -> None:
     """Deliver the results of threads to waiting tasks during shutdown, and skip all other calls."""
     for call in calls:
         if isinstance(call, Done):
-            call.future.when_done(lambda _: None)
+            call.future.discard_callback()
             call()
 
 

@@ -154,7 +154,7 @@ class SimulatedScheduler(Scheduler):
         release_tasks(chain.from_iterable(self._held))
         jobs, self._jobs = self._jobs, {}
         for job in jobs:
-            job.future.when_done(lambda _: None)
+            job.future.discard_callback()
             job.future.fail(Killed())
 
     def _close(self) -> None:

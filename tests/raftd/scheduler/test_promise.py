@@ -11,6 +11,7 @@ import pytest
 
 from raftd.errors import Code, Refused
 from raftd.scheduler.future import Future
+from raftd.scheduler.scheduler import Done, release_tasks
 
 
 class Large:
@@ -81,3 +82,23 @@ def test_a_failed_call_leaves_no_reference_cycle():
 
     text, code, error = call()
     assert (text, code, error()) == ("no", Code.UNAVAILABLE, None)
+
+
+def test_a_second_callback_is_rejected_and_the_first_is_kept() -> None:
+    future: Future[int] = Future()
+    first, second = [], []
+    future.when_done(first.append)
+    with pytest.raises(AssertionError, match="already has a callback"):
+        future.when_done(second.append)
+    future.set(1)
+    assert (first, second) == ([future], [])
+    future.when_done(second.append)  # a finished future stores no callback
+    assert second == [future]
+
+
+def test_release_tasks_delivers_the_result_without_the_callback() -> None:
+    future: Future[int] = Future()
+    called = []
+    future.when_done(called.append)
+    release_tasks([Done(future, int, ("7",))])
+    assert (future.result(), called) == (7, [])
