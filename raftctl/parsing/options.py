@@ -26,13 +26,13 @@ SETTINGS: dict[str, Any] = {"help_option_names": ["-h", "--help"], "max_content_
 pass_session = click.make_pass_decorator(CommandSession, ensure=True)
 
 
-def _seconds(text: str) -> float:
+def duration(text: str, low: str = "1ms", high: str = "1d") -> float:
     try:
         seconds = float(text)  # also 1e-3
     except ValueError:
         seconds = quantities.duration_s(text)  # click reports its ValueError
-    if not 0.001 <= seconds <= 86400:  # this form also rejects NaN
-        raise click.BadParameter(f"{text!r} is not a duration from 1ms to 1d.")
+    if not quantities.duration_s(low) <= seconds <= quantities.duration_s(high):  # or it is NaN
+        raise click.BadParameter(f"{text!r} is not a duration from {low} to {high}.")
     return seconds
 
 
@@ -76,7 +76,7 @@ def _global_options() -> list[click.Option]:
         ),
         click.Option(
             ["--timeout"],
-            type=_seconds,
+            type=duration,
             metavar="TIME",
             help=f"Time out after TIME (default: {DEFAULT_TIMEOUT:g}s).",
             callback=_keep,

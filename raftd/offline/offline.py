@@ -26,6 +26,12 @@ from raftd.storage.backup import InvalidBackup
 from raftd.storage.disk import DirectoryMismatch, RealFiles, StorageError
 from raftd.storage.errors import EXIT_STATUSES
 
+PLAN_HASH = click.option(
+    "--yes",
+    "digest",
+    metavar="HASH",
+    help="Confirm the plan that has this hash. Default: prompt for the hash.",
+)
 _NO_GROUP = 65534
 
 

@@ -52,12 +52,7 @@ class Plan(msgspec.Struct, frozen=True):
 
 @click.command("recover", short_help="Recover from permanent quorum loss with one node's data.")
 @DIRECTORY
-@click.option(
-    "--yes",
-    "digest",
-    metavar="HASH",
-    help="Confirm the plan that has this hash. Default: prompt for the hash.",
-)
+@offline.PLAN_HASH
 @click.option(
     "--to",
     "file",

@@ -13,12 +13,7 @@ from raftd.offline.repair import Cut, Plan, apply_plan, make_plan
 
 @click.command("repair", short_help="Repair the corrupt data directory of a stopped node.")
 @DIRECTORY
-@click.option(
-    "--yes",
-    "digest",
-    metavar="HASH",
-    help="Confirm the plan that has this hash. Default: prompt for the hash.",
-)
+@offline.PLAN_HASH
 def repair(directory: Path, digest: str | None) -> None:
     """Repair the data directory DIR of a stopped node by removing corrupt data.
 

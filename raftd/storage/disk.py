@@ -52,7 +52,7 @@ from raftd.storage.files import REAL_FILES, Files, RealFiles
 from raftd.storage.opening import LastApplied, Opened, no_snapshot, open_directory
 from raftd.storage.segment import MAX_SEGMENT, MIN_SEGMENT, SECTOR
 from raftd.storage.snapshots import SnapshotReader
-from raftd.storage.wal import SegmentDescription
+from raftd.storage.wal import SegmentInfo
 
 __all__ = [
     "DirectoryDamaged",
@@ -65,7 +65,7 @@ __all__ = [
     "NotInLog",
     "PeerIdentity",
     "RealFiles",
-    "SegmentDescription",
+    "SegmentInfo",
     "SnapshotReader",
     "SnapshotRejected",
     "Standing",
@@ -251,7 +251,7 @@ class Disk:
         with storage_errors("read from", self._directory.wal):
             return self._wal.read(first, last, max_bytes)
 
-    def segments(self) -> list[SegmentDescription]:
+    def segments(self) -> list[SegmentInfo]:
         """Describe the log's segment files, oldest first."""
         return self._wal.segments()
 

@@ -31,7 +31,7 @@ from raftd.storage.supply import SegmentSupply
 from raftd.wire import record
 
 
-class SegmentDescription(msgspec.Struct, frozen=True):
+class SegmentInfo(msgspec.Struct, frozen=True):
     """One file of the log. Indexes and terms are None if it has no live entries."""
 
     file: str
@@ -118,7 +118,7 @@ class Wal:
         with self._lock:
             return tuple(self._index.runs_from(index))
 
-    def segments(self) -> list[SegmentDescription]:
+    def segments(self) -> list[SegmentInfo]:
         with self._lock:
             return [self._describe(segment) for segment in self._segments]
 
@@ -353,10 +353,10 @@ class Wal:
         threshold = (sequence << OFFSET_BITS) + max(0, end - max_bytes)
         return base + bisect_left(words, threshold, lowest - base, next_index - base)
 
-    def _describe(self, segment: Segment) -> SegmentDescription:
+    def _describe(self, segment: Segment) -> SegmentInfo:
         first, last = self._index.live(segment.header.sequence)
         some = first <= last
-        return SegmentDescription(
+        return SegmentInfo(
             segment.path.name,
             first if some else None,
             last if some else None,

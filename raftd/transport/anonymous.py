@@ -20,15 +20,6 @@ from raftd.transport.tls import NOT_LISTED
 from raftd.transport.trust import fingerprint
 from raftd.wire.address import Address, AddressError, parse
 
-__all__ = [
-    "AnonymousHandler",
-    "AnonymousServer",
-    "Unreachable",
-    "WrongCertificate",
-    "call",
-    "receive_request",
-]
-
 log = logging.getLogger("raftd.transport")
 
 AnonymousHandler = Callable[[bytes, str], Awaitable[bytes | None]]

@@ -19,6 +19,8 @@ from pynng.exceptions import check_err
 
 from raftd.scheduler.scheduler import Scheduler
 
+ROUTING_BYTES = 64
+"""Room for nng's own request header, which counts as part of a message."""
 Received = Callable[[bytes, int], None]
 """Takes a message, and nng's number of the connection that it came from (0 for responses)."""
 

@@ -20,7 +20,7 @@ import trio
 
 from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Scheduler, Timer
-from raftd.transport.contexts import Context
+from raftd.transport.contexts import ROUTING_BYTES, Context
 from raftd.transport.dialers import Dialer, PlainDialer, TlsDialer
 from raftd.transport.errors import Unreachable
 from raftd.transport.hosts import ResolvedHost
@@ -47,8 +47,6 @@ _PLAINTEXT = (
     "its address is not encrypted; change it to a tls+tcp:// address, or set allow_plaintext ="
     " true on this node"
 )
-_ROUTING_BYTES = 64
-"""Room for nng's own request header, which counts as part of a message."""
 
 
 class CallSlot:
@@ -129,7 +127,7 @@ class Peer:
         self._scheduler = scheduler
         self._socket = pynng.Req0(
             resend_time=-1,
-            recv_max_size=max_message_bytes + _ROUTING_BYTES,
+            recv_max_size=max_message_bytes + ROUTING_BYTES,
             reconnect_time_min=RECONNECT_MS[0],
             reconnect_time_max=RECONNECT_MS[1],
         )

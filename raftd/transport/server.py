@@ -26,7 +26,7 @@ from raftd.scheduler.scheduler import Scheduler, Timer
 from raftd.transport.acceptor import Acceptor
 from raftd.transport.anonymous import AnonymousServer
 from raftd.transport.connections import Connection, Connections
-from raftd.transport.contexts import Context
+from raftd.transport.contexts import ROUTING_BYTES, Context
 from raftd.transport.errors import CannotListen
 from raftd.transport.link import Link
 from raftd.transport.listening import Listen, Listening, Stop, in_use, listen_address
@@ -48,8 +48,6 @@ SEND_TIMEOUT = 5.0
 POLL_DELAYS = (0.001, 0.05)
 """The initial and the maximum delay between two checks whether a response was sent, in seconds."""
 _RETRY_DELAY = 0.1
-_ROUTING_BYTES = 64
-"""Room for nng's own request header, which counts as part of a message."""
 
 
 class Receiver:
@@ -162,7 +160,7 @@ class Server:
     ) -> None:
         self.scheduler = scheduler
         self.max_message_bytes = max_message_bytes
-        self._socket = pynng.Rep0(recv_max_size=max_message_bytes + _ROUTING_BYTES)
+        self._socket = pynng.Rep0(recv_max_size=max_message_bytes + ROUTING_BYTES)
         self.connections = Connections(self._socket, max_connections)
         self.links: dict[int, Link] | None = None
         """The encrypted connections, by their numbers. None without TLS."""

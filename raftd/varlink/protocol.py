@@ -26,9 +26,6 @@ PROTOCOL_ERROR = f"{NODE}.ProtocolError"
 TOO_MANY_CONNECTIONS = f"{NODE}.TooManyConnections"
 BUSY = f"{KV}.Busy"
 
-MAX_PATH_BYTES = 107
-"""unix(7): sun_path has 108 bytes, and a final NUL."""
-
 
 class CallError(Exception):
     """A Varlink error reply. `name` is the error's fully qualified name."""

@@ -14,7 +14,7 @@ import stat
 from contextlib import suppress
 from pathlib import Path
 
-from raftd.varlink.protocol import MAX_PATH_BYTES
+from raftd.wire.address import MAX_SOCKET_PATH_BYTES
 
 MODE = 0o660
 _BACKLOG = 512
@@ -46,8 +46,8 @@ class SocketFile:
         """Bind and listen. Raises SocketError or SocketInUse, and leaves no file behind then."""
         self.path = path
         size = len(os.fsencode(path))
-        if size > MAX_PATH_BYTES:
-            reason = f"the path is {size} bytes long, but the limit is {MAX_PATH_BYTES}"
+        if size > MAX_SOCKET_PATH_BYTES:
+            reason = f"the path is {size} bytes long, but the limit is {MAX_SOCKET_PATH_BYTES}"
             raise SocketError(path, f"{reason}; set `socket` to a shorter path")
         group_id = None if group is None else _group_id(path, group)
         try:

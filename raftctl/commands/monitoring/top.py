@@ -12,8 +12,7 @@ import click
 from raftctl.commands.monitoring.metrics import fetch
 from raftctl.diagnosis.top.trends import Rates, Reading, between
 from raftctl.output.command_session import CommandSession
-from raftctl.parsing.options import Command, pass_session
-from raftd import quantities
+from raftctl.parsing.options import Command, duration, pass_session
 from raftd.ha.base.failure import Failure
 
 _EXAMPLES = """
@@ -24,13 +23,7 @@ raftctl top -o json | jq .rates.commit_p99_ms
 
 
 def _interval(text: str) -> float:
-    try:
-        seconds = float(text)
-    except ValueError:
-        seconds = quantities.duration_s(text)  # click reports its ValueError
-    if not 0.1 <= seconds <= 3600:
-        raise click.BadParameter(f"{text!r} is not a duration from 100ms to 1h.")
-    return seconds
+    return duration(text, "100ms", "1h")
 
 
 @click.command(cls=Command, examples=_EXAMPLES)

@@ -6,7 +6,7 @@ import msgspec
 import trio
 
 from raftd.errors import NoSuchEntry
-from raftd.node.admin.reports import LogEntry, LogInfo, SegmentInfo
+from raftd.node.admin.reports import LogEntry, LogInfo
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.raft.log import Entry, EntryType
@@ -38,10 +38,7 @@ class LogView:
 
     def info(self) -> LogInfo:
         state = self._state
-        segments = tuple(
-            msgspec.convert(segment, SegmentInfo, from_attributes=True)
-            for segment in self._core.disk.segments()
-        )
+        segments = tuple(self._core.disk.segments())
         return LogInfo(
             state.log.first_index,
             state.log.last_index,

@@ -6,6 +6,7 @@ import msgspec
 
 from raftd.findings import Finding
 from raftd.state_machine.state_hash import Tables
+from raftd.storage.disk import SegmentInfo
 
 
 class PeerReport(msgspec.Struct, frozen=True):
@@ -217,18 +218,6 @@ class LogEntry(msgspec.Struct, frozen=True):
     size: int
     """The size of the encoded record, in bytes."""
     state: str
-
-
-class SegmentInfo(msgspec.Struct, frozen=True):
-    """One file of the log. Indexes and terms are None if it has no live entries."""
-
-    file: str
-    first_index: int | None
-    last_index: int | None
-    first_term: int | None
-    last_term: int | None
-    used_bytes: int
-    size_bytes: int
 
 
 class SnapshotInfo(msgspec.Struct, frozen=True):

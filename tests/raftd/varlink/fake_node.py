@@ -22,7 +22,6 @@ from raftd.node.admin.reports import (
     LogInfo,
     MemberStatus,
     QuorumReport,
-    SegmentInfo,
     SnapshotInfo,
 )
 from raftd.node.node import Node
@@ -39,6 +38,7 @@ from raftd.scheduler.future import Future
 from raftd.state_machine.kv import commands, queries
 from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.state_machine.state_machine import Committed
+from raftd.storage.disk import SegmentInfo
 from raftd.varlink.handlers import Handlers
 from tests.raftd.varlink.fake_leases import FakeLeases
 
