@@ -34,7 +34,6 @@ class Lag:
         self._limit = STUCK_TIMEOUTS * longest
         self._awaited = 0
         """The entry that was committed when `seconds` began to count."""
-        self._got_stuck = trio.lowlevel.ParkingLot()
         self._still_behind = trio.lowlevel.ParkingLot()
         self._others_applied = 0
         """The newest entry that another node is known to have applied."""
@@ -61,10 +60,6 @@ class Lag:
         cause = health.problem or health.wrong_state or "it is behind the leader"
         return f"{self._state.name} cannot apply changes ({cause}); use another node"
 
-    async def until_stuck(self) -> None:
-        while not self.is_stuck:
-            await self._got_stuck.park()
-
     async def until_behind(self) -> None:
         """Wait for the next check that finds this node behind."""
         await self._still_behind.park()
@@ -85,8 +80,6 @@ class Lag:
             self._check_commits()
             if self.seconds:
                 self._still_behind.unpark_all()
-            if self.is_stuck:
-                self._got_stuck.unpark_all()
 
     def _poll(self) -> None:
         state, health = self._state, self._health
