@@ -50,8 +50,7 @@ class Clearance:
             awaits_check=Status.of(agent.queue_status) is Status.UNFIT and not agent.is_last_resort,
             backs_off=agent.eligibility.is_backing_off(self._host.now()),
         )
-        verdict = "may start" if decision is Start.ALLOWED else "not starting"
-        self._host.debug(f"{verdict} the set: {decision.value}", "decision")
+        self._host.debug(decision.value, "decision")
         match decision:
             case Start.ALLOWED:
                 return True
@@ -119,9 +118,8 @@ class Clearance:
         self.queue_status = queue_status
         self._host.report_status(queue_status)
         if self._tenure.may_be_running:
-            raise Interrupt(
-                Event.DISPLACED, f"stopping {self._name}: it {queue_status}", queue_status
-            )
+            message = f"stopping {self._name}: it {queue_status}"
+            raise Interrupt(Event.DISPLACED, message, queue_status)
         # If another set waits for this host's lock, the two could deadlock.
         if any(each.status is Status.PART for each in self._queue.candidates()):
             raise Interrupt(Event.YIELDED, queue_status)

@@ -16,11 +16,11 @@ from raftd.workloads.status import Status
 
 
 class Start(Enum):
-    ALLOWED = "this host is eligible"
-    VETOED = "a blocker forbids the start"
-    NEEDS_FENCED_LEASE = "the lease does not support fencing"
-    AWAITS_CHECK = "the health check has not passed"
-    BACKS_OFF = "this host is backing off after a failure"
+    ALLOWED = "may start the set: this host is eligible"
+    VETOED = "not starting the set: a blocker forbids the start"
+    NEEDS_FENCED_LEASE = "not starting the set: the lease does not support fencing"
+    AWAITS_CHECK = "not starting the set: the health check has not passed"
+    BACKS_OFF = "not starting the set: this host is backing off after a failure"
 
 
 class Successor(NamedTuple):

@@ -231,7 +231,8 @@ class Election:
         agent.poll_commands()
         agent.publish_status(agent.queue_status)
         if is_standby:
-            self._host.debug(f"not taking the set: {place.waiting} ahead in the queue", "decision")
+            reason = f"{place.waiting} ahead in the queue (own status: {agent.queue_status})"
+            self._host.debug(f"not taking the set: {reason}", "decision")
             agent.report()
             failback.poll(place, is_broken=agent.eligibility.is_broken)
         self._tenure.feed()
@@ -252,7 +253,8 @@ class Election:
 
     def _describe_holder(self) -> str:
         with suppress(CallFailed, IndexError):
-            return f"{self._agent.queue.candidates()[0].node} runs {self._name}"
+            holder = self._agent.queue.candidates()[0]
+            return f"{holder.node} {'runs' if holder.works else 'has the lock of'} {self._name}"
         return f"another host runs {self._name}"
 
     def _evict(self) -> Event:

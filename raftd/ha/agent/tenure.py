@@ -91,7 +91,7 @@ class Tenure:
             self._save_fence(None)
         if self.position != old:
             claim, run, enforcer = (each.name for each in self.position)
-            self._host.debug(f"lease {claim}, set {run}, enforcer {enforcer} on {change.name}")
+            self._host.debug(f"lease {claim}, set {run}, enforcer {enforcer} ({change.name})")
 
     # ---- the lease
 

@@ -21,7 +21,9 @@ _STALE_S = 15.0
 """A saved state is ignored if its next result has been overdue for this long."""
 _FIRST_INTERVAL_S = 0.5
 """The longest probe interval in the grace period, so that a long interval does not delay a move."""
-_CREDENTIAL = r"""(?:[:=]|\s-p|(?:\s-[apwP]|--pass\w*|Bearer|Basic)\s)\s*['"]?([^\s'"@:=/&;]{4,})"""
+_CREDENTIAL = (
+    r"""(?:[:=]|[&;]\b|\s-p|(?:\s-[apwP]|--pass\w*|Bearer|Basic)\s)\s*['"]?([^\s'"@:=/&;]{4,})"""
+)
 """Finds the parts of a command that could be a password."""
 
 
@@ -127,6 +129,7 @@ class Check:
         else:
             self._count_failure(cut(clean(output.rpartition("\n")[2]), 100, "..."), "")
         count = f"{self.state.failures} of {self.settings.failures} failures"
+        count = "in the grace period" if self._is_in_grace else count
         result = "passed" if self.state.successes else f"failed ({self.state.problem}): {count}"
         self._host.debug(f"health probe took {now - self._probe_began:.2f} s and {result}")
         self._save()

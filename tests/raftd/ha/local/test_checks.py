@@ -163,6 +163,14 @@ def test_a_command_passes_with_status_0(probe):
 
 
 @pytest.mark.system
+@pytest.mark.parametrize("separator", "&;")
+def test_the_shell_does_not_reveal_the_end_of_an_unquoted_password(probe, separator):
+    assert probe("command", f"true -u a:first{separator}second") == "status 127"
+    assert "***" in probe.journal[0]
+    assert "second" not in probe.journal[0]
+
+
+@pytest.mark.system
 def test_a_command_has_a_home_and_is_not_on_the_command_line_of_its_shell(probe, monkeypatch):
     monkeypatch.delenv("HOME", raising=False)
     assert probe("command", 'test -n "$HOME" && ! grep -q marker /proc/$$/cmdline') == ""
