@@ -253,8 +253,7 @@ class Election:
 
     def _describe_holder(self) -> str:
         with suppress(CallFailed, IndexError):
-            holder = self._agent.queue.candidates()[0]
-            return f"{holder.node} {'runs' if holder.works else 'has the lock of'} {self._name}"
+            return f"{self._agent.queue.candidates()[0].node} runs {self._name}"
         return f"another host runs {self._name}"
 
     def _evict(self) -> Event:

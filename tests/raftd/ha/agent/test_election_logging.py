@@ -12,7 +12,7 @@ from raftd.client.calls import wire
 from raftd.client.pool import Pool
 from raftd.errors import Busy, Invalid, NoQuorum
 from raftd.ha.agent.call_log import CallLog
-from raftd.ha.local.settings import CheckSettings, Settings
+from raftd.ha.local.settings import CheckSettings
 from raftd.workloads.keys import MOVES
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.test_election import move_request
@@ -47,17 +47,6 @@ def test_an_idle_agent_is_silent_and_the_debug_log_explains_a_failover(three, fl
     assert "may start the set: this host is eligible" in new
     assert re.findall(r"not taking the set: (\d) ahead", other) == ["2", "1"]
     assert "secret" not in old + new + other
-
-
-def test_a_holder_that_cannot_start_is_not_said_to_run_the_set(make_world):
-    world = make_world("node1", "node2")
-    for machine in world.machines.values():
-        machine.settings = Settings(check=CheckSettings("command", "check", standby=True))
-        machine.check_status = 1
-        machine.elect()
-        world.run(2)
-    assert world.running() == []
-    assert f"node1 has the lock of {UNIT}" in world["node2"].said
 
 
 def test_an_unreadable_move_request_is_logged_once(three, monkeypatch):
