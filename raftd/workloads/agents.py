@@ -91,6 +91,21 @@ class Report(NamedTuple):
     """The replicated disks in the set, including those that do not start with it."""
     checks_disks: bool = False
     """False for an agent of raftd 0.4.0 or earlier, which ignores raftd.workloads.disk_users."""
+    local_data: tuple[str, ...] = ()
+    """The holder's directories with data that would not move with the set."""
+    controls: tuple[str, ...] = ()
+    """Each floating address, a space, and the holder's permanent address in the same network."""
+    ports: tuple[str, ...] = ()
+    """The TCP ports on which the holder listens at a floating address."""
+    unreachable: tuple[str, ...] = ()
+    """The floating addresses that this standby does not reach, although it reaches the control."""
+    probed_lease: int = 0
+    """The lease of the holder to which `unreachable` applies."""
+
+    @property
+    def control_of(self) -> dict[str, str]:
+        """The control for each floating address that must respond at the moment."""
+        return dict(each.partition(" ")[::2] for each in self.controls if self.phase == RUNNING)
 
     @property
     def values(self) -> dict[str, str]:
@@ -152,6 +167,14 @@ def last_run(changes: Iterable[Change]) -> tuple[Report, Change] | None:
             return (each.report, following[each.key]) if each.key in following else None
         following[each.key] = each
     return None
+
+
+def local_data_advice(directories: Iterable[str], node: str) -> str:
+    return (
+        f"the data in {', '.join(directories)} on {node} does not move with the service, so another"
+        " host would start without it. Put it on a replicated or shared disk (`raftctl disks add`),"
+        " or use the application's own replication and elect only an address"
+    )
 
 
 def differences(holder: Report, standby: Report) -> list[str]:

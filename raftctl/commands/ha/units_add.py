@@ -17,11 +17,11 @@ from raftd.ha.base.margins import CLOCK_FACTOR
 from raftd.ha.cluster import survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.session import fetch_status
-from raftd.ha.local.settings import are_addresses
 from raftd.ha.local.settings_review import false_match
 from raftd.ha.provision import adding, conflicts, own_files, request
 from raftd.ha.provision.plan import Plan, agent_unit, make
 from raftd.ha.systemd.unit import disk_of, ip_of
+from raftd.workloads.agents import local_data_advice
 from raftd.workloads.keys import DISKS
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
@@ -89,7 +89,8 @@ def add(session: CommandSession, /, force: bool, dry_run: bool, **given: Any) ->
 
     Run the same command as root on each host that may run the service. Start with the host that has
     the service's data: the first host keeps the service running, and the other hosts stop it and
-    become standbys. Data moves with the service only on a replicated disk (--disk).
+    become standbys. Data moves with the service only on a replicated disk (--disk). The command
+    warns if the service keeps data in a local directory.
 
     UNIT is a systemd service or target. ADDRESS is an unused IPv4 or IPv6 address with the prefix
     length of its network, and optionally an interface: 192.0.2.10/24 or 192.0.2.10/24/eth1.
@@ -118,13 +119,18 @@ def add(session: CommandSession, /, force: bool, dry_run: bool, **given: Any) ->
         failure = adding.try_check(plan)
         if failure and not (force or is_standby):
             adding.protect_running_set(plan, failure)
+        # A standby is about to stop its service. With a mount, the next start may use other data.
+        data = [] if any(m.role == "mount" for m in plan.members) else adding.local_data(plan)
         if applies := plan.changes and not dry_run:
             adding.apply(plan, graph, is_standby=is_standby)
             queue = adding.settle(session, plan, node)
             is_syncing = adding.is_syncing(plan)
             failure = adding.try_check(plan) if failure is None else failure
-    found = _result(plan, queue, failure) | {"dry_run": dry_run}
+    held = adding.holders_data(session, plan, queue[0], node) if queue else []
+    found = _result(plan, queue, failure) | {"dry_run": dry_run, "local_data": held or data}
     found["warnings"] = [*_about_hosts(plan, queue, status), *_about_settings(plan, found)]
+    if held or data:
+        found["warnings"].append(local_data_advice(held or data, queue[0].node if held else node))
     if not plan.starts_agent and queue and not queue[0].status.is_held:
         held_ms = survey.leases(session).get(queue[0].lease, {}).get("ttl_ms")
         if held_ms not in {None, found["ttl_ms"]}:
@@ -189,8 +195,6 @@ def _facts(plan: Plan, found: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
         state = "starts" if index == 0 and each["state"] == Status.WAITS else each["state"]
         yield "Standby" if index else "Holder", f"{each['node']}: {state}"
     yield "Failover", f"about {formats.duration(found['failover_ms'])} after a host fails"
-    if not are_addresses(plan.names) and not plan.disks:
-        yield "Data", "a service's data does not move, unless it is on shared or replicated storage"
 
 
 def _about_hosts(

@@ -55,6 +55,8 @@ def findings(unit: str, service: Service, status: ClusterStatus, own_ms: int) ->
     if not service.is_held:
         yield from words.standbys()
     yield from words.of_the_holder()
+    yield from words.local_data()
+    yield from words.unreachable()
     yield from words.unprotected()
     yield from words.of_the_files()
 
@@ -201,6 +203,31 @@ class _ServiceFindings:
                 " Make sure that a raftd-fence@ service works on that host, then restart the set"
             )
             yield finding("service-unfenced", self._unit, cause, _FENCES, node)
+
+    def local_data(self) -> Iterator[Finding]:
+        if self._service.standbys and (paths := self._service.report(self._holder).local_data):
+            cause = (
+                f"{agents.local_data_advice(paths, self._holder.node)}. If each host should have"
+                f" its own data, run `raftctl mute service-local-data {self._name}`"
+            )
+            command = f"raftctl units show {self._name}"
+            yield finding("service-local-data", self._unit, cause, command, self._holder.node)
+
+    def unreachable(self) -> Iterator[Finding]:
+        holder, report = self._holder, self._service.report
+        probers = [each for each in self._standbys if report(each).probed_lease == holder.lease]
+        faults = [
+            f"{' and '.join(nodes)} can reach {holder.node} at {own}, but not at {ip}"
+            for ip, own in report(holder).control_of.items()
+            if (nodes := sorted(each.node for each in probers if ip in report(each).unreachable))
+        ]
+        if faults:
+            cause = (
+                f"a floating address is unreachable: {'; '.join(faults)}. Allow the address in the"
+                " firewall, and in the anti-spoofing filter of the hypervisor, switch or cloud."
+                " See ha/addresses.md in raftd's manual"
+            )
+            yield finding("address-unreachable", self._unit, cause, "ip neighbour", probers[0].node)
 
     def unprotected(self) -> Iterator[Finding]:
         """Report the hosts on which a container could outlive the lock."""

@@ -41,6 +41,7 @@ _US = b"\x72"
 _MAX_DUMPS = 100
 """How often an interrupted dump is tried. Each change interrupts at most one attempt."""
 
+SOCKETS, _GET_SOCKETS, _LISTENING = 4, 20, 1 << 10  # sock_diag(7)
 LIFETIME_S = 60
 """The longest time after which the kernel removes an address that is not renewed."""
 
@@ -87,8 +88,8 @@ class Changes:
 
 
 class Kernel:
-    def __init__(self) -> None:
-        self._requests = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
+    def __init__(self, protocol: int = socket.NETLINK_ROUTE) -> None:
+        self._requests = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, protocol)
         # After a first read, the kernel sends dumps in parts of 32 KiB instead of 4 KiB. About 400
         # addresses fit into such a part, and a dump can only skip entries between two parts.
         self._request(_NOTHING, 0, b"")
@@ -134,6 +135,14 @@ class Kernel:
                 network = ipaddress.ip_network((peer, length), strict=False)
                 found.append(Assigned(ip, network, index, _is_ours(attributes)))
         return found
+
+    def listeners(self, version: int) -> Iterator[tuple[Address, int]]:
+        """Yield the listening TCP sockets. This needs the protocol SOCKETS, and can wait for
+        modprobe. /proc/net/tcp would also visit every connection."""
+        request = struct.pack("=BBxxI48x", _FAMILIES[version], socket.IPPROTO_TCP, _LISTENING)
+        for message in self._request(_GET_SOCKETS, _DUMP, request):
+            port, ip = struct.unpack_from("!4xH2x4s" if version == 4 else "!4xH2x16s", message)
+            yield ipaddress.ip_address(ip.removeprefix(bytes(10) + b"\xff\xff")), port
 
     def add(self, ip: Address, index: int, length: int, valid_s: int) -> bool:
         """Add a floating address. Return False if the interface already has it.

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from raftd.client.values import Put
 from raftd.errors import CallFailed
+from raftd.ha.agent.inspection import Inspection
 from raftd.ha.agent.queue import Queue
 from raftd.ha.agent.start_blockers import NO_WATCHDOG_DAEMON, StartBlockers
 from raftd.ha.agent.states import State
@@ -66,6 +67,7 @@ class Reporting:
         self._file_check = PeriodicTask(host.etc, POLL_S, "")
         """Why the settings file differs from the settings in use, or an empty string."""
         self._review = PeriodicTask(host.etc, REVIEW_S, _Review())
+        self._inspection = Inspection(queue, host)
         self._units_review: tuple[list[str], tuple[str, ...], str] | None = None
         """The names of the set's units, and the settings in effect and the warning for them."""
         self._published: tuple[int, Report] | None = None
@@ -105,6 +107,7 @@ class Reporting:
             disks=tuple(disks_in(runner.members)),
             checks_disks=True,
             foreign_disks=tuple(sorted(blockers.foreign_disks)),
+            **self._inspection.poll(_PHASES[state], runner),
         )
         report = self._with_review(report, runner)
         if check is not None:

@@ -15,6 +15,7 @@ from contextlib import suppress
 
 from raftd.client.leases import boot_time
 from raftd.ha.address.interface import problem_with, withdraw
+from raftd.ha.address.reachability import Prober, controls
 from raftd.ha.base.background import Background
 from raftd.ha.base.log import Log
 from raftd.ha.base.notifier import Notifier
@@ -22,6 +23,7 @@ from raftd.ha.base.plain_files import overwrite, remove, text_of
 from raftd.ha.local.command import Command, HookCommand, SystemctlCommand
 from raftd.ha.local.settings import load
 from raftd.ha.local.turns import Turns
+from raftd.ha.systemd.local_data import directories
 from raftd.ha.systemd.processes import Escaped, Groups, stop_commands, users_of, with_descendants
 from raftd.ha.systemd.unit import ADDRESS, unescaped
 
@@ -54,6 +56,9 @@ class Host:
         """Examines the set's programs and other files that may be on any file system."""
         self.proc = Background(self.now)
         """Reads the files in /proc that wait for a lock of another process."""
+        self.inspection = Background(self.now)
+        """Runs `local_data`, `controls` and `probe`, which must not delay the other threads."""
+        self.probe = Prober().test
         self._log = Log(1)
         atexit.register(self._log.join, _FLUSH_S)
         self._fed = 0.0
@@ -72,12 +77,15 @@ class Host:
     monotonic = staticmethod(time.monotonic)
     """systemd's clock. Unlike `now`, it excludes the time during which the host is suspended."""
     users_of = staticmethod(users_of)
+    local_data = staticmethod(directories)
+    controls = staticmethod(controls)
     settings = staticmethod(load)
 
     def join_threads(self) -> bool:
         """Wait briefly for the other threads, and return whether they are idle. An exec would wait
         for a thread that cannot be killed."""
-        workers = [self._log, *(each.worker for each in (self.etc, self.programs, self.proc))]
+        backgrounds = (self.etc, self.programs, self.proc, self.inspection)
+        workers = [self._log, *(each.worker for each in backgrounds)]
         return all(each.join(_JOIN_S) for each in workers)
 
     def request_exit(self) -> None:

@@ -9,18 +9,25 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from raftd.ha.base.background import IO_TIMEOUT_S
 from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.base.programs import JOB_S, ProgramFailed, run
 from raftd.ha.cluster import survey
+from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.session import Session
 from raftd.ha.local.files import Files
 from raftd.ha.local.probes import probe
+from raftd.ha.local.settings import are_addresses
 from raftd.ha.provision.conflicts import in_child
 from raftd.ha.provision.own_files import OwnFiles
 from raftd.ha.provision.plan import Plan, agent_unit
+from raftd.ha.systemd.local_data import directories
+from raftd.ha.systemd.processes import Groups
 from raftd.ha.systemd.unit import ip_of, query
 from raftd.ha.systemd.unit_set import Graph, mount_users
+from raftd.workloads import agents
 from raftd.workloads.disks import SYNCING
+from raftd.workloads.keys import report_of
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 
@@ -166,6 +173,31 @@ def _is_up(plan: Plan, mentioned_in: str) -> bool:
     """Return whether the elected unit is active, with the addresses that a text mentions."""
     addresses = [each for each in plan.names if ip_of(each) and ip_of(each) in mentioned_in]
     return all(each.is_active for each in query([plan.unit, *addresses]))
+
+
+def local_data(plan: Plan) -> list[str]:
+    """Return the directories in which the set's running processes keep data on this host."""
+
+    def work() -> None:
+        pids = [Groups().processes(each.group) for each in plan.members if each.starts]
+        os.write(2, "\n".join(directories(pids, plan.names)).encode())
+
+    status, output = in_child(work, IO_TIMEOUT_S)
+    return output.splitlines() if status == 0 else []
+
+
+def holders_data(session: Session, plan: Plan, holder: Candidate, node: str) -> list[str]:
+    """Return the holder's local data. A service that has just started gets a moment to open it."""
+    if are_addresses(plan.names):
+        return []
+    if holder.node == node:
+        scans = (local_data(plan) for _ in polls(1.0 if plan.starts_agent else 0.1))
+        if found := next(filter(None, scans), None):
+            return found
+    with suppress(Failure):
+        report = below(session, report_of(plan.unit, holder.lease), {"stale": True})
+        return [*agents.decode(report.get("", "")).local_data]
+    return []
 
 
 def is_syncing(plan: Plan) -> bool:

@@ -252,6 +252,9 @@ class Machine:
         self.agent: Agent | None = None
         self.hung: set[str] = set()
         """Which of the FILE_SYSTEMS do not respond."""
+        self.local_data = []
+        self.is_filtered = False
+        """The network drops the packets of the floating address while this machine has it."""
         self.keeps_address = self.hides_group = False
         """The kernel does not confirm a stop that systemd has reported."""
         self.elected = world.unit

@@ -127,6 +127,21 @@ class FakeHost(Host):
         self.etc, self.programs, self.proc = (
             Background(self.now, FakeWorker(machine.hung, each)) for each in FILE_SYSTEMS
         )
+        self.inspection = Background(self.now, FakeWorker(machine.hung, "proc"))
+
+    def local_data(self, processes, units):
+        use_disk(self._machine)
+        return self._machine.local_data
+
+    def controls(self, names):
+        return {"192.0.2.10": self._machine.name}, [80]
+
+    def probe(self, names, holder, ports):
+        use_disk(self._machine)
+        machines = self._machine.world.machines.values()
+        if any(each.has_address and not each.is_filtered for each in machines):
+            return {}
+        return {"192.0.2.10": bool(holder)}
 
     def now(self):
         return self._machine.world.now
@@ -134,7 +149,7 @@ class FakeHost(Host):
     monotonic = now
 
     def pause(self, seconds):
-        for each in (self.etc, self.programs, self.proc):
+        for each in (self.etc, self.programs, self.proc, self.inspection):
             each.worker.join(0)
         if not seconds:
             return False
