@@ -16,7 +16,7 @@ UPGRADE ?= --upgrade
 PIP_COMPILE = $(BIN)/pip-compile --quiet $(UPGRADE) --generate-hashes --allow-unsafe --strip-extras \
 	--no-config --no-emit-index-url --no-emit-find-links --no-emit-trusted-host --pip-args=--isolated
 
-.PHONY: help demo test test-short test-long test-mutations test-stalls test-upgrade test-clients test-all test-explore check fix simulate bench bench-stress bench-growth bench-failover bench-pacemaker docs deb release release-check test-system test-system-all test-chaos test-fence test-disks test-model lock clean
+.PHONY: help demo test test-short test-long test-mutations test-stalls test-upgrade test-clients test-all test-explore check fix simulate bench bench-stress bench-growth bench-failover bench-pacemaker docs deb release release-check test-system test-system-all test-chaos test-damage test-fence test-disks test-model lock clean
 .DELETE_ON_ERROR:
 
 help:
@@ -46,6 +46,8 @@ help:
 	@echo '             the tests that take long'
 	@echo 'make test-chaos   elected services on booted hosts, under random faults (as root); SEED=,'
 	@echo '             MINUTES=, SUITE=trixie, MIXED=1 (one host runs raftd 0.5.0)'
+	@echo 'make test-damage   damages files and units on booted hosts, and reboots them if the status'
+	@echo '             stays OK (as root); SEED=, COUNT=40, SUITE=trixie, ONLY=REGEX'
 	@echo 'make test-fence   fencing with a watchdog in QEMU, and under load (as root); FENCE_MINUTES='
 	@echo 'make test-disks   replicated disks with DRBD in QEMU (as root); SUITE=trixie, ONLY=, FAULTS=,'
 	@echo '             SEED=, MINUTES='
@@ -187,6 +189,11 @@ test-system: deb $(VENV)/dev.stamp
 test-chaos: deb $(VENV)/dev.stamp
 	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.chaos $(if $(MIXED),--mixed) \
 		$(call option,SEED,seed) $(call option,MINUTES,minutes) $(call option,SUITE,suite)
+
+test-damage: deb $(VENV)/dev.stamp
+	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.damage \
+		$(call option,SEED,seed) $(call option,COUNT,count) $(call option,SUITE,suite) \
+		$(if $(ONLY),--only '$(value ONLY)')
 
 test-fence: deb $(VENV)/dev.stamp
 	RAFTD_FENCE=1 RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m pytest -s tests/hosts/fence

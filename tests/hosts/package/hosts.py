@@ -84,6 +84,18 @@ class Hosts(Mapping[str, Machine]):
                 machines = list(pool.map(start, ADDRESSES))
             yield cls(dict(zip(ADDRESSES, machines, strict=True)), network)
 
+    def distribute_certificates(self) -> None:
+        """Create certificates on one host, and run the printed copy commands, without ssh."""
+        first = next(iter(self))
+        said = self[first].out("raftd", "certificates", *self)
+        copies = re.findall(
+            r"^  (tar .*) \| ssh root@HOST-OF-(\S+) \\\n +'(.*)'$", said, re.MULTILINE
+        )
+        for pack, node, unpack in copies:
+            if node != first:
+                packed = self[first].sh(f"{pack} | base64 --wrap=0")
+                self[node].sh(f"echo {packed} | base64 --decode | ({unpack})")
+
     def form_cluster(self, security: str) -> None:
         """Follow what `raftd init` prints. `security` is --tokens, --trust-network, or --tls if
         the hosts have certificates."""

@@ -2,24 +2,10 @@
 
 from __future__ import annotations
 
-import re
-
 import pytest
 
 from tests.hosts.package.hosts import Hosts
 from tests.support.waiting import wait_until
-
-
-def _certify(hosts: Hosts) -> None:
-    """Make the certificates on one host, and copy them with the printed commands, but without
-    ssh."""
-    first = next(iter(hosts))
-    said = hosts[first].out("raftd", "certificates", *hosts)
-    copies = re.findall(r"^  (tar .*) \| ssh root@HOST-OF-(\S+) \\\n +'(.*)'$", said, re.MULTILINE)
-    for pack, node, unpack in copies:
-        if node != first:
-            packed = hosts[first].sh(f"{pack} | base64 --wrap=0")
-            hosts[node].sh(f"echo {packed} | base64 --decode | ({unpack})")
 
 
 @pytest.mark.parametrize("security", ["--trust-network", "--tls"])
@@ -27,7 +13,7 @@ def test_three_hosts_form_a_cluster_which_survives_the_loss_of_one(
     hosts: Hosts, security: str
 ) -> None:
     if security == "--tls":
-        _certify(hosts)
+        hosts.distribute_certificates()
     hosts.form_cluster(security)
     hosts["node1"].until("raftctl kv put from node1")
     assert hosts["node3"].until("raftctl kv get from") == "node1"
