@@ -22,6 +22,8 @@ _COMMANDS = {
     "Monitoring and troubleshooting": {
         "status": "raftctl.commands.monitoring.status:status",
         "doctor": "raftctl.commands.monitoring.doctor:doctor",
+        "mute": "raftctl.commands.monitoring.mute:mute",
+        "unmute": "raftctl.commands.monitoring.mute:unmute",
         "explain": "raftctl.commands.monitoring.explain:explain",
         "events": "raftctl.commands.monitoring.events:events",
         "top": "raftctl.commands.monitoring.top:top",

@@ -1,6 +1,5 @@
 """Findings: problems that raftd has diagnosed, each with its cause and the next command to run.
 
-`CODES` lists every kind of finding. The meaning of a released code never changes.
 raftd.node.diagnosis reports the findings about members, and raftd.api.diagnosis reports those about
 services, disks, jobs and reboots. docs/reference/findings.md explains each code.
 """
@@ -8,84 +7,15 @@ services, disks, jobs and reboots. docs/reference/findings.md explains each code
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import NamedTuple
 
 import msgspec
 
-WARNING, CRITICAL = "warning", "critical"
+from raftd.workloads.finding_codes import CODES, CRITICAL, WARNING
+
+__all__ = ["CLUSTER", "CODES", "CRITICAL", "WARNING", "Finding", "finding", "ordered"]
+
 CLUSTER = "cluster"
 """The subject of a finding that is not about one member, unit or job."""
-
-
-class Kind(NamedTuple):
-    severity: str = WARNING
-    blocks_reboot: bool = False
-
-
-CODES = {
-    "no-quorum": Kind(CRITICAL, blocks_reboot=True),
-    "no-leader": Kind(CRITICAL, blocks_reboot=True),
-    "no-progress": Kind(CRITICAL, blocks_reboot=True),
-    "not-a-member": Kind(CRITICAL, blocks_reboot=True),
-    "data-deleted": Kind(CRITICAL, blocks_reboot=True),
-    "replica-stalled": Kind(CRITICAL, blocks_reboot=True),
-    "replica-corrupt": Kind(CRITICAL),
-    "service-down": Kind(CRITICAL),
-    "state-diverged": Kind(),
-    "disk-full": Kind(),
-    "disk-stalled": Kind(),
-    "member-refused": Kind(),
-    "member-down": Kind(),
-    "member-problem": Kind(),
-    "link-down": Kind(),
-    "link-blocked": Kind(blocks_reboot=True),
-    "next-start-fails": Kind(blocks_reboot=True),
-    "leader-degraded": Kind(),
-    "not-ready": Kind(blocks_reboot=True),
-    "no-tolerance": Kind(blocks_reboot=True),
-    "member-not-joined": Kind(),
-    "follower-behind": Kind(),
-    "disk-slow": Kind(),
-    "disk-low": Kind(),
-    "elections-frequent": Kind(),
-    "clock-wrong": Kind(),
-    "certificate": Kind(),
-    "member-warning": Kind(),
-    "versions-mixed": Kind(),
-    "limits-mixed": Kind(),
-    "replica-diverged": Kind(),
-    "replica-unreadable": Kind(),
-    "replica-nfs": Kind(),
-    "replica-setup": Kind(),
-    "replica-stale": Kind(blocks_reboot=True),
-    "service-slow": Kind(),
-    "service-ailing": Kind(),
-    "service-flapping": Kind(),
-    "address-conflict": Kind(),
-    "address-unreachable": Kind(),
-    "service-unfenced": Kind(),
-    "service-unprotected": Kind(),
-    "service-held": Kind(blocks_reboot=True),
-    "agent-failed": Kind(),
-    "service-no-standby": Kind(blocks_reboot=True),
-    "service-local-data": Kind(),
-    "standby-broken": Kind(),
-    "standby-differs": Kind(),
-    "service-setup": Kind(),
-    "unit-not-enabled": Kind(blocks_reboot=True),
-    "settings-unused": Kind(),
-    "notify-failed": Kind(),
-    "side-job-failed": Kind(),
-    "job-failed": Kind(),
-    "job-lost": Kind(),
-    "job-overdue": Kind(),
-    "reboot-stuck": Kind(blocks_reboot=True),
-    "backup-failed": Kind(),
-    "backup-stale": Kind(),
-    "backup-old": Kind(),
-    "restart-pending": Kind(),
-}
-"""In display order: the most severe findings first, and causes before their effects."""
 
 
 class Finding(msgspec.Struct, frozen=True):
@@ -100,6 +30,8 @@ class Finding(msgspec.Struct, frozen=True):
     """The member on whose host to run the command, or None for any host."""
     blocks_reboot: bool = False
     """Whether the host of the node that was asked must not reboot."""
+    muted: bool = False
+    """Whether an administrator has accepted this warning. No safety decision may depend on it."""
 
 
 def finding(

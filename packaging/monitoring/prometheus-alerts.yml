@@ -7,6 +7,17 @@ groups:
       - record: node:raftd_writable:fresh
         expr: raftd_writable * (time() - raftd_time_seconds <= bool 180)
 
+      # The warnings that `raftctl mute` has muted. One current node's report is sufficient.
+      - record: cluster:raftd_finding_muted:fresh
+        expr: >-
+          max by (cluster_id, code, subject) (raftd_finding_muted
+          and on (cluster_id, node) node:raftd_writable:fresh == 1)
+
+      - record: node:raftd_finding_muted:down
+        expr: >-
+          label_replace(cluster:raftd_finding_muted:fresh{code="member-down"},
+          "node", "$1", "subject", "(.*)")
+
       - alert: RaftdNoQuorum
         expr: max by (cluster_id) (node:raftd_writable:fresh) == 0
         for: 30s
@@ -15,8 +26,11 @@ groups:
         annotations:
           summary: "Cluster {{ $labels.cluster_id }} cannot accept writes. Run raftctl doctor."
 
+      # Only earlier scrapes show which node a failed target belongs to.
       - alert: RaftdNodeDown
-        expr: up{job=~".*raftd.*"} == 0
+        expr: >-
+          up{job=~".*raftd.*"} == 0 unless on (job, instance)
+          (last_over_time(raftd_info[2w]) and on (cluster_id, node) node:raftd_finding_muted:down)
         for: 3m
         labels:
           severity: warning
@@ -56,6 +70,7 @@ groups:
         expr: >-
           max by (cluster_id, code, subject) (raftd_finding{severity="warning"}
           and on (cluster_id, node) node:raftd_writable:fresh == 1)
+          unless on (cluster_id, code, subject) cluster:raftd_finding_muted:fresh
         for: 3m
         labels:
           severity: warning
@@ -103,7 +118,9 @@ groups:
           summary: "Timers on {{ $labels.node }} fire over 0.25 s late (p99). Check CPU and swap."
 
       - alert: RaftdMetricsStale
-        expr: time() - max by (cluster_id, node) (raftd_time_seconds) > 180
+        expr: >-
+          time() - max by (cluster_id, node) (raftd_time_seconds) > 180
+          unless on (cluster_id, node) node:raftd_finding_muted:down
         for: 1m
         labels:
           severity: warning

@@ -25,12 +25,14 @@ class State(enum.IntEnum):
 
 def evaluate(status: Status) -> tuple[State, str]:
     """Return the state of the cluster and a one-line explanation."""
-    found = findings.of(status)
+    found = [each for each in findings.of(status) if not findings.is_muted(each)]
     if not found:
         tolerated = status_view.tolerated(status)
         message = f"{status.get('leader')} leads, the cluster tolerates {tolerated}"
         if drained := [each["name"] for each in status["members"] if each.get("drained")]:
             message += f"; {', '.join(drained)} {'is' if len(drained) == 1 else 'are'} drained"
+        if muted := len(findings.of(status)):
+            message += f"; {muted} muted warning{'' if muted == 1 else 's'}"
         return State.OK, message
     state, message = state_of(found), findings.message(found[0])
     if state is State.UNKNOWN:
@@ -49,7 +51,7 @@ def state_of(found: list[Finding]) -> State:
         return State.CRITICAL
     if any(each["code"] == "not-ready" for each in found):
         return State.UNKNOWN
-    return State.WARNING if found else State.OK
+    return State.OK if all(map(findings.is_muted, found)) else State.WARNING
 
 
 def of_failure(failure: Failure) -> tuple[State, str]:

@@ -8,21 +8,25 @@ from typing import TYPE_CHECKING
 from raftctl.output import table
 from raftctl.output.table import Paint
 from raftd.ha.base.text import clean
-from raftd.ha.cluster.findings import CRITICAL
+from raftd.ha.cluster.findings import CRITICAL, is_muted
 
 if TYPE_CHECKING:
     from raftd.ha.cluster.responses import Finding
 
 
 def look(finding: Finding) -> str:
-    return "bad" if finding["severity"] == CRITICAL else "strong"
+    return "bad" if finding["severity"] == CRITICAL else "faint" if is_muted(finding) else "strong"
+
+
+def mark(finding: Finding) -> str:
+    return "(muted) " if is_muted(finding) else ""
 
 
 def lines(findings: Sequence[Finding], width: int, paint: Paint) -> list[str]:
     """Format each finding as a paragraph. Commands are not wrapped, so that they can be copied."""
     shown = []
-    for each in findings:
-        head = clean(f"{each['severity'].upper()} {each['code']} {each['subject']}")
+    for each in sorted(findings, key=is_muted):
+        head = clean(f"{mark(each)}{each['severity'].upper()} {each['code']} {each['subject']}")
         blocks = " (blocks a reboot of this host)" if each["blocks_reboot"] else ""
         where = f", on {host}" if (host := each.get("host")) else ""
         shown += ["", paint(head, look(each)) + blocks]

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from raftctl.output import findings_view, table
+from raftctl.output import table
+from raftctl.output.findings_view import look, mark
 from raftctl.output.printer import UNLIMITED
 from raftctl.output.table import Cell, Column, Paint, Row
 from raftd.ha.base import formats
@@ -76,8 +77,8 @@ def role(member: Member) -> Cell:
     marks = [] if membership in {"voter", name} else [membership]
     if member.get("drained"):
         marks.append("drained")
-    look = {"leader": "strong", "unknown": "bad"}.get(name, "")
-    return Cell(f"{name} ({', '.join(marks)})" if marks else name, look)
+    style = {"leader": "strong", "unknown": "bad"}.get(name, "")
+    return Cell(f"{name} ({', '.join(marks)})" if marks else name, style)
 
 
 def _head(status: Status, width: int, paint: Paint, now_ms: int) -> list[str]:
@@ -192,8 +193,8 @@ def _number(value: int | None) -> str:
 
 def _problems(status: Status, width: int, paint: Paint) -> list[str]:
     problems = [
-        (clean(each["subject"]), Cell(each["cause"], findings_view.look(each)))
-        for each in findings.of(status)
+        (clean(each["subject"]), Cell(mark(each) + each["cause"], look(each)))
+        for each in sorted(findings.of(status), key=findings.is_muted)
         if not findings.is_about_writing(each)  # already shown in the first line
     ]
     if not problems:

@@ -12,7 +12,7 @@ import click
 from raftctl.output.command_session import CommandSession
 from raftd.client.protocol import KV, LEASES, NODE
 from raftd.ha.base.failure import Failure
-from raftd.workloads.keys import DISK_USERS, DISKS, JOBS, SERVICES
+from raftd.workloads.keys import DISK_USERS, DISKS, JOBS, MUTES, SERVICES
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -109,6 +109,30 @@ def complete_units(
 ) -> list[CompletionItem]:
     """Complete the names of the units that `raftctl units` shows."""
     return _completed(ctx, start, _units)
+
+
+def complete_subjects(
+    ctx: click.Context, _argument: click.Parameter, start: str
+) -> list[CompletionItem]:
+    """Complete the subjects of the current findings that have the code on the command line."""
+
+    def subjects(session: CommandSession, _start: str) -> list[str]:
+        status = session.call(f"{NODE}.GetStatus", {"timeout_ms": session.timeout_ms})["status"]
+        return [e["subject"] for e in status["findings"] if e["code"] == ctx.params["code"]]
+
+    return _completed(ctx, start, subjects)
+
+
+def complete_mutes(
+    ctx: click.Context, argument: click.Parameter, start: str
+) -> list[CompletionItem]:
+    """Complete the code or the subject of a stored mute."""
+    prefix = MUTES if argument.name == "code" else f"{MUTES}{ctx.params['code']}/"
+
+    def names(session: CommandSession, start: str) -> list[str]:
+        return sorted({key[len(prefix) :].rstrip("/") for key in _keys(session, prefix + start)})
+
+    return _completed(ctx, start, names)
 
 
 def _completed(

@@ -30,6 +30,7 @@ _EQUIVALENTS = {
     "restore": "snapshot restore",
     "health": "status --check",
     "check": "status --check",
+    "silence": "mute",
     "top": "status",
     "members ls": "members list",
     "members rm": "members remove",
@@ -58,6 +59,13 @@ def no_option(name: str, options: Sequence[str]) -> str:
     bare = {option.lstrip("-"): option for option in options}
     close = get_close_matches(name.lstrip("-"), bare, n=1)
     return f"Unknown option '{name}'{_hint(bare[close[0]] if close else '')}"
+
+
+def no_code(name: str, codes: Sequence[str]) -> str:
+    """Return the error for an unknown finding code, with a suggestion."""
+    close = get_close_matches(name.lower(), codes, n=1)
+    hint = _hint(close[0]) if close else ": `raftctl doctor` shows the code of each finding."
+    return f"Unknown finding code '{name}'{hint}"
 
 
 def _hint(meant: str) -> str:

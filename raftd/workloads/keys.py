@@ -34,6 +34,7 @@ DISKS = "raftd/disks/"
 REPLICAS = "raftd/replicas/"
 
 JOBS = "raftd/jobs/"
+MUTES = "raftd/mutes/"
 CLIENTS = "raftd/clients/"
 TOKENS = "raftd/etcd/tokens/"
 REBOOT = "raftd/reboot"

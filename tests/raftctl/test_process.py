@@ -382,6 +382,16 @@ def test_completion_of_keys_goes_to_the_next_slash(daemon: FakeDaemon) -> None:
     assert _complete(daemon, "raftctl kv get app/") == []
 
 
+def test_completion_knows_findings_and_mutes(daemon: FakeDaemon) -> None:
+    found = [{"code": "disk-low", "subject": "node2"}, {"code": "disk-slow", "subject": "node3"}]
+    daemon.answers["GetStatus"] = {"status": {"findings": found}}
+    daemon.answers["Range"] = {"items": [canned.item(b"raftd/mutes/disk-low/node1", b"")]}
+    assert _complete(daemon, "raftctl mute no") == ["notify-failed"]
+    assert _complete(daemon, "raftctl mute disk-low ") == ["node2"]
+    assert _complete(daemon, "raftctl unmute ") == ["disk-low"]
+    assert _complete(daemon, "raftctl unmute disk-low ") == ["node1"]
+
+
 def test_completion_knows_the_jobs(daemon: FakeDaemon) -> None:
     daemon.answers["Range"] = {"items": [canned.item(b"raftd/jobs/backup", b"")], "more": False}
     for command in ("jobs", "once"):

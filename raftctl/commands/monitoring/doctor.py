@@ -49,7 +49,7 @@ def doctor(session: CommandSession, config: Path | None) -> int:
 
     The exit status is 0 if there are no findings, 1 for warnings, and 2 for a critical finding. It
     is 3 if no node is set up on this host, or if the node cannot read the state of services and
-    jobs.
+    jobs. Muted warnings (see `raftctl mute`) are listed last, and do not affect the exit status.
     """
     answered: list[str] = []
     try:

@@ -53,8 +53,8 @@ def status(session: CommandSession, checks: bool) -> int:
     With --check, the exit status is that of a Nagios, Icinga or Checkmk plugin:
 
     \b
-    0  ok        there are no findings (see `raftctl doctor`); the line also
-                 lists drained nodes
+    0  ok        there are no findings (see `raftctl doctor`) other than
+                 muted warnings; the line also lists drained nodes
     1  warning   the cluster accepts writes, but there is a problem with a
                  member, a service, a job, a reboot or a backup
     2  critical  the cluster does not accept writes (even briefly, during a

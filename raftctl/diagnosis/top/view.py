@@ -15,6 +15,7 @@ from rich.table import Table
 from rich.text import Text
 
 from raftctl.diagnosis.top.trends import Rates, Reading
+from raftctl.output import findings_view
 from raftd.ha.base import formats
 from raftd.ha.base.text import clean, cut
 from raftd.ha.cluster import findings
@@ -164,7 +165,8 @@ def _units(reading: Reading) -> list[Row]:
 
 def _findings(status: Status) -> list[Row]:
     rows: list[Row] = [("bold", ["FINDINGS (run raftctl doctor for fixes)"])]
-    for each in findings.of(status):
+    for each in sorted(findings.of(status), key=findings.is_muted):
         style = _BAD if each["severity"] == findings.CRITICAL else _WARNING
-        rows.append((style, [f"{each['code']}  {findings.message(each)}"]))
+        text = f"{findings_view.mark(each)}{each['code']}  {findings.message(each)}"
+        rows.append(("dim" if findings.is_muted(each) else style, [text]))
     return rows if rows[1:] else [(_GOOD, ["No findings."])]

@@ -11,6 +11,7 @@ import trio
 from raftd.api.base.access import DAEMON, Action, Caller, check
 from raftd.api.diagnosis import rules
 from raftd.api.diagnosis.reading import WorkloadReader, Workloads
+from raftd.api.diagnosis.services import agreed_ms
 from raftd.api.kv.store import Store
 from raftd.api.leases.locks import Locks
 from raftd.errors import CallFailed, NoQuorum
@@ -46,12 +47,13 @@ class ClusterHealth:
         if not status.writable or any(each.code == "not-ready" for each in status.findings):
             return status  # what this node has stored may be long out of date
         if isinstance(workloads, Finding):
-            more = [workloads]
+            found = [*status.findings, workloads]
         elif not any(workloads):
             return status
         else:
-            more = list(rules.findings(workloads, status, self.now_ms()))
-        return msgspec.structs.replace(status, findings=ordered([*status.findings, *more]))
+            found = [*status.findings, *rules.findings(workloads, status, self.now_ms())]
+            found = list(rules.mark_muted(found, workloads, agreed_ms(status, self.now_ms())))
+        return msgspec.structs.replace(status, findings=ordered(found))
 
     def now_ms(self) -> int:
         return int(self._node.core.wall_clock() * 1000)

@@ -15,7 +15,7 @@ from raftd.api.kv.store import Store
 from raftd.api.leases.locks import Locks
 from raftd.errors import CallFailed
 from raftd.state_machine.kv.queries import Event, Item
-from raftd.workloads import agents, jobs, keys, reboots, services
+from raftd.workloads import agents, jobs, keys, mutes, reboots, services
 from raftd.workloads.condition import Service
 from raftd.workloads.disks import Disk, decode_all
 from raftd.workloads.jobs import SUCCESS, Run
@@ -43,6 +43,7 @@ class Workloads(NamedTuple):
     disks: dict[str, Disk]
     disk_users: set[str]
     """The keys below DISK_USERS, without that prefix."""
+    mutes: dict[str, mutes.Mute]
 
 
 class WorkloadReader:
@@ -62,11 +63,12 @@ class WorkloadReader:
         """Read all workloads. Raises CallFailed.
 
         With `failovers`, also look up when each unit last failed over, at one query per unit."""
-        self._boots, records = await self._below_each(keys.BOOTS, keys.DISKS)
+        self._boots, records, muted = await self._below_each(keys.BOOTS, keys.DISKS, keys.MUTES)
         units, runs = await self._units(failovers=failovers), await self._jobs()
         turn, disks = await self._turn(), await self._disks(records) if records else {}
         users = set(await self._below(keys.DISK_USERS) if records else ())
-        return Workloads(units, runs, self._boots, turn, self._damaged, disks, users)
+        accepted = mutes.decode_all({name: _text(item.value) for name, item in muted.items()})
+        return Workloads(units, runs, self._boots, turn, self._damaged, disks, users, accepted)
 
     async def _disks(self, records: Mapping[str, Item]) -> dict[str, Disk]:
         both = (records, await self._below(keys.REPLICAS))

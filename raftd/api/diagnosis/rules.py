@@ -8,6 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 from shlex import quote
 
+from msgspec.structs import replace
+
 from raftd.api.diagnosis import disk_users, disks, services
 from raftd.api.diagnosis.reading import Workloads
 from raftd.findings import CLUSTER, Finding, finding
@@ -49,6 +51,14 @@ def findings(workloads: Workloads, status: ClusterStatus, own_ms: int) -> Iterat
             yield finding("reboot-stuck", CLUSTER, cause, command)
         else:
             yield finding("job-failed", key.removeprefix(JOBS), cause, command)
+
+
+def mark_muted(found: list[Finding], workloads: Workloads, now_ms: int) -> Iterator[Finding]:
+    """Yield each finding, marked as muted if a current mute covers it."""
+    current = [mute for mute in workloads.mutes.values() if not mute.has_expired(now_ms)]
+    for each in found:
+        is_muted = any(mute.covers(each.code, each.severity, each.subject) for mute in current)
+        yield replace(each, muted=is_muted)
 
 
 def _job(job: str, run: Run, now_ms: int) -> Iterator[Finding]:

@@ -54,6 +54,7 @@ HELP = {
     "job_failed": "Whether the last run of the job failed.",
     "findings": "Number of findings, by severity.",
     "finding": "1 for each finding. raftctl doctor shows its cause and remedy.",
+    "finding_muted": "1 for each finding that is muted.",
 }
 _BOUNDS = [*map(repr, BOUNDS), "+Inf"]
 

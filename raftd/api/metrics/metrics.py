@@ -117,6 +117,8 @@ def _add_cluster(samples: Samples, status: ClusterStatus) -> None:
         samples.add("findings", count, severity=severity)
     for each in status.findings:
         samples.add("finding", 1, code=each.code, severity=each.severity, subject=each.subject)
+        if each.muted:
+            samples.add("finding_muted", 1, code=each.code, subject=each.subject)
 
 
 def _add_workloads(

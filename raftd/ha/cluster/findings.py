@@ -44,7 +44,12 @@ def make(
         "command": command,
         "host": host,
         "blocks_reboot": False,
+        "muted": False,
     }
+
+
+def is_muted(finding: Finding) -> bool:
+    return bool(finding.get("muted"))
 
 
 def is_about_writing(finding: Finding) -> bool:

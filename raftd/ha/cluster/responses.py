@@ -43,6 +43,7 @@ class Finding(TypedDict):
     command: str
     host: NotRequired[str | None]
     blocks_reboot: bool
+    muted: NotRequired[bool]
 
 
 class Status(TypedDict):

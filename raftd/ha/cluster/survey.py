@@ -101,7 +101,7 @@ def elected(session: Session) -> set[str]:
 def unit_named(session: Session, word: str) -> str:
     """Return the full name of the elected unit that the user means. An IP address, with or without
     its prefix length, stands for the set that contains it. Raises Failure."""
-    if not (ip := _ip_in(word)):
+    if not (ip := ip_in(word)):
         return elected_name(word)
     recorded = elected(session)
     found = {name for name in recorded if ip_of(name) == ip}
@@ -119,7 +119,7 @@ def unit_named(session: Session, word: str) -> str:
     return found.pop()
 
 
-def _ip_in(word: str) -> str:
+def ip_in(word: str) -> str:
     """Return the canonical form of an IP address, or an empty string for any other word."""
     from ipaddress import ip_interface  # noqa: PLC0415 - most commands do not need it
 

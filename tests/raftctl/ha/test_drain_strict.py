@@ -119,3 +119,5 @@ def test_a_replicated_disk_must_not_need_the_node(
     stale = {"code": "replica-stale", "subject": "shop", "cause": "stale", "blocks_reboot": blocks}
     daemon.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [stale]}}
     assert reasons(raftctl, node) == ("shop: stale" if is_needed else "")
+    stale["muted"] = True
+    assert reasons(raftctl, node) == ("shop: stale" if is_needed else "")

@@ -47,8 +47,9 @@ def test_a_unit_that_needs_this_host(cluster, raftctl, monkeypatch):
 
 
 @pytest.mark.parametrize("blocks", [True, False])
-def test_only_findings_that_say_so_block(cluster, raftctl, blocks):
+@pytest.mark.parametrize("muted", [True, False])
+def test_only_findings_that_say_so_block(cluster, raftctl, blocks, muted):
     found = {"code": "any", "subject": "a.service", "cause": "is held", "blocks_reboot": blocks}
-    cluster.status["findings"] = [found]
+    cluster.status["findings"] = [found | {"muted": muted}]
     assert ("a.service: is held" in raftctl(*NEEDED).text) == blocks
     assert cluster.done == ([] if blocks else ["take", "drain", "reboot"])

@@ -72,6 +72,7 @@ async def test_every_metric_has_a_value_and_no_keys(autojump_clock, tmp_path):
                 f"raftd/jobs/{job}",
                 '{"run": "a", "every_ms": 60000, "started_ms": 1, "result": "secret"}',
             )
+        await etcd.host.put("raftd/mutes/job-failed", '{"until_ms": 0}')
         await etcd.host.put("raftd/disks/shop", disks.encode(RECORD._replace(hosts=("n1", "n2"))))
         await etcd.host.put("raftd/replicas/shop/n1", disks.encode(disks.Report(percent=41)))
         _, text = await scraper.get("/metrics?x=1")

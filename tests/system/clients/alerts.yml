@@ -193,3 +193,45 @@ tests:
       - expr: count by (alertname, unit) (ALERTS{alertstate="firing"})
         eval_time: 37m
         exp_samples: []
+
+  - name: member-down is muted for b but not for d, until the only node that knows mutes goes stale
+    interval: 1m
+    input_series:
+      - series: raftd_writable{cluster_id="c", node="a"}
+        values: 1x40
+      - series: raftd_time_seconds{cluster_id="c", node="a"}
+        values: 0+60x20 1200x19
+      - series: raftd_finding_muted{cluster_id="c", node="a", code="member-down", subject="b"}
+        values: 1x40
+      - series: raftd_writable{cluster_id="c", node="old"}
+        values: 1x40
+      - series: raftd_time_seconds{cluster_id="c", node="old"}
+        values: 0+60x40
+      - series: raftd_finding{cluster_id="c", node="old", code="member-down", severity="warning", subject="b"}
+        values: 1x40
+      - series: raftd_finding{cluster_id="c", node="old", code="member-down", severity="warning", subject="d"}
+        values: 1x40
+      - series: raftd_time_seconds{cluster_id="c", node="b"}
+        values: 0x40
+      - series: raftd_info{cluster_id="c", node="b", job="raftd", instance="b:1"}
+        values: 1 stale
+      - series: raftd_info{cluster_id="c", node="d", job="raftd", instance="d:1"}
+        values: 1 stale
+      - series: up{job="raftd", instance="a:1"}
+        values: 1x40
+      - series: up{job="raftd", instance="b:1"}
+        values: 1 0x39
+      - series: up{job="raftd", instance="d:1"}
+        values: 1 0x39
+    promql_expr_test:
+      - expr: count by (alertname, subject, instance) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RaftdFinding", subject="d"}', value: 1}
+          - {labels: '{alertname="RaftdNodeDown", instance="d:1"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="RaftdFinding"}', value: 2}
+          - {labels: '{alertname="RaftdNodeDown"}', value: 2}
+          - {labels: '{alertname="RaftdMetricsStale"}', value: 2}

@@ -4,7 +4,7 @@ import json
 import subprocess
 
 from tests.compatibility.upgrade import history
-from tests.compatibility.upgrade.releases import CURRENT, SECOND, install, python
+from tests.compatibility.upgrade.releases import CURRENT, SECOND, SIXTH, install, python
 from tests.compatibility.upgrade.scenarios import cluster_of
 from tests.support.waiting import wait_until
 
@@ -32,3 +32,22 @@ def test_old_nodes_answer_and_old_jobs_are_judged():
         )
         third.kill()
         wait_until(lambda: codes(old) == {"member-down"}, "an old node's status is used")
+
+
+def test_the_previous_release_ignores_mutes():
+    def state(release, node):
+        return json.loads(raftctl(release, node, "doctor"))["state"]
+
+    def mute_everything():
+        for code in codes(new):
+            raftctl(CURRENT, old, "mute", code)
+        return state(CURRENT, new) == "ok"
+
+    history.require(SIXTH)
+    with cluster_of(CURRENT, 3) as cluster:
+        new, old, _ = cluster
+        install(SIXTH, old)
+        cluster.start().wait_until_writable(old)
+        wait_until(mute_everything, "the warnings are muted")
+        wait_until(lambda: state(SIXTH, new) == state(CURRENT, old) == "warning", "both warn")
+        wait_until(lambda: "ignores mutes" in raftctl(CURRENT, old, "mute", "disk-low"), "a note")

@@ -1,0 +1,195 @@
+"""`raftctl mute` and `raftctl unmute`: accept a warning, and report it again."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from raftctl.output import table
+from raftctl.output.command_session import CommandSession
+from raftctl.parsing import suggestions, ttl
+from raftctl.parsing.completion import complete_mutes, complete_subjects
+from raftctl.parsing.options import Command, pass_session
+from raftd.client import calls
+from raftd.client.values import Compare, Delete, Txn
+from raftd.ha.base import formats
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.text import clean
+from raftd.ha.cluster import findings, survey
+from raftd.ha.cluster.keys import below
+from raftd.ha.cluster.session import fetch_status
+from raftd.ha.reboot.turns import agreed_ms
+from raftd.workloads.finding_codes import CODES
+from raftd.workloads.keys import MUTES
+from raftd.workloads.mutes import MUTABLE, Mute, decode_all, encode
+
+if TYPE_CHECKING:
+    from raftd.ha.cluster.responses import Status
+
+_EXAMPLES = """
+raftctl mute service-local-data redis-server
+raftctl mute disk-low node2 --for 3d
+raftctl mute                          list the mutes
+"""
+
+
+def _complete_codes(_ctx: click.Context, _argument: click.Parameter, start: str) -> list[str]:
+    return [code for code in MUTABLE if code.startswith(start)]
+
+
+@click.command(cls=Command, examples=_EXAMPLES)
+@click.argument("code", required=False, shell_complete=_complete_codes)
+@click.argument("subject", required=False, shell_complete=complete_subjects)
+@click.option(
+    "--for",
+    "seconds",
+    type=ttl.seconds,
+    metavar="TIME",
+    shell_complete=ttl.complete,
+    help="Let the mute expire TIME from now (default: never).",
+)
+@pass_session
+def mute(
+    session: CommandSession, code: str | None, subject: str | None, seconds: int | None
+) -> None:
+    """Accept a warning, or list the mutes.
+
+    `raftctl doctor` shows each warning's CODE and SUBJECT. Without SUBJECT, the mute covers all
+    current and future subjects. Without arguments, the command lists the mutes.
+
+    A muted warning stays visible, but does not affect health checks or alerts on any host. Muting
+    never changes what is safe to stop or reboot.
+
+    The exit status is 0 even if no warning matches. It is 6 for the codes that cannot be muted:
+    critical codes, not-ready, no-tolerance and state-diverged.
+    """
+    if code is None:
+        if seconds:
+            raise click.UsageError("--for requires a CODE.")
+        _list(session)
+        return
+    _check(code, subject)
+    if code not in MUTABLE:
+        message = f"{code} is too serious to be muted: run `raftctl doctor` for a suggested fix"
+        raise Failure(message, ExitCode.REFUSED)
+    status, now_ms = _status(session)
+    new = Mute(code, _resolve(session, subject), now_ms + seconds * 1000 if seconds else 0)
+    name, value = encode(new)
+    if changed := _prune(session, now_ms).get(name) != value:
+        survey.do(session, calls.put(MUTES + name, value, None))
+    message = f"{code} is {'now' if changed else 'already'} muted for {subject or 'all subjects'}"
+    message += f" until {formats.moment(new.until_ms)}" if seconds else ""
+    notes = [*_notes(new, status), *_old_nodes(status)]
+    _print(session, _fields(new, status) | {"changed": changed, "warnings": notes}, message, *notes)
+
+
+@click.command(cls=Command, examples="raftctl unmute disk-low node2")
+@click.argument("code", shell_complete=complete_mutes)
+@click.argument("subject", required=False, shell_complete=complete_mutes)
+@pass_session
+def unmute(session: CommandSession, code: str, subject: str | None) -> None:
+    """Report a muted warning again.
+
+    Without SUBJECT, the command removes all mutes of CODE.
+
+    The exit status is 0 even if the warning was not muted. It is 6 if you specify SUBJECT while
+    CODE is muted for all subjects.
+    """
+    _check(code, subject)
+    records, bare = _prune(session, _status(session)[1]), _resolve(session, subject)
+    names = [name for name in records if name.partition("/")[0] == code]
+    if subject:
+        if code in decode_all(records):
+            message = f"{code} is muted for all subjects: run `raftctl unmute {code}`"
+            raise Failure(message, ExitCode.REFUSED)
+        names = [name for name in names if name.removeprefix(f"{code}/{bare}") in {"", ".service"}]
+    for name in names:
+        survey.do(session, calls.delete(MUTES + name, prefix=False))
+    message = f"{code} is {'no longer' if names else 'not'} muted for {subject or 'any subject'}"
+    _print(session, {"code": code, "subject": bare or None, "changed": bool(names)}, message)
+
+
+def _check(code: str, subject: str | None) -> None:
+    if code not in CODES:
+        raise click.UsageError(suggestions.no_code(code, list(CODES)))
+    # An unset variable in a script must not stand for all subjects.
+    if subject is not None and not (subject.removesuffix(".service") and subject.isprintable()):
+        raise click.UsageError("SUBJECT must be a name that `raftctl doctor` shows.")
+
+
+def _resolve(session: CommandSession, subject: str | None) -> str:
+    """Return the subject as it is stored. A floating address stands for its set."""
+    if subject and survey.ip_in(subject):
+        subject = survey.unit_named(session, subject)
+    return (subject or "").removesuffix(".service")
+
+
+def _status(session: CommandSession) -> tuple[Status, int]:
+    """Return the cluster's status, and the time on which its members agree."""
+    status: Status = fetch_status(session)  # type: ignore[assignment]
+    return status, agreed_ms(status, time.time_ns() // 1_000_000)
+
+
+def _prune(session: CommandSession, now_ms: int) -> dict[str, str]:
+    """Delete the expired mutes unless they were just renewed, and return the other records."""
+    records = below(session, MUTES)
+    for name, each in decode_all(records).items():
+        if each.has_expired(now_ms):
+            same = Compare(MUTES + name, value=records.pop(name))
+            survey.do(session, calls.txn(Txn([same], [Delete(MUTES + name)])))
+    return records
+
+
+def _matches(mute: Mute, status: Status) -> list[str]:
+    found = findings.of(status)
+    return [f["subject"] for f in found if mute.covers(f["code"], f["severity"], f["subject"])]
+
+
+def _fields(mute: Mute, status: Status) -> dict[str, Any]:
+    stored = {name: value or None for name, value in mute._asdict().items()}
+    return stored | {"matches": _matches(mute, status)}
+
+
+def _notes(mute: Mute, status: Status) -> Iterator[str]:
+    if not _matches(mute, status):
+        others = ", ".join(_matches(Mute(mute.code, ""), status))
+        yield "no current warning matches" + (others and f"; {mute.code} is reported for {others}")
+    for each in findings.of(status):
+        if each["code"] == mute.code and each["severity"] == findings.CRITICAL:
+            yield f"the finding for {each['subject']} is not muted while it is critical"
+    if CODES[mute.code].blocks_reboot:
+        yield "the warning can still block a reboot"
+
+
+def _old_nodes(status: Status) -> Iterator[str]:
+    for each in status["members"]:
+        if re.match(r"0\.[0-5]\.", each.get("version") or ""):
+            yield f"{each['name']} runs raftd {each['version']}, which ignores mutes: upgrade it"
+
+
+def _list(session: CommandSession) -> None:
+    printer, (status, now_ms) = session.printer, _status(session)
+    found = [e for e in decode_all(below(session, MUTES)).values() if not e.has_expired(now_ms)]
+    if session.json:
+        for each in found:
+            printer.json(_fields(each, status))
+        return
+    heads, rows = [*map(table.Column, ("CODE", "SUBJECT", "EXPIRES", "MATCHES"))], []
+    for each in found:
+        until = formats.moment(each.until_ms) if each.until_ms else "never"
+        texts = each.code, each.subject or "(all)", until, ", ".join(_matches(each, status)) or "-"
+        rows.append([*map(table.Cell, texts)])
+    lines = table.render(heads, rows, printer.columns, printer.paint) if rows else ["No mutes."]
+    printer.lines([*lines, *map(clean, _old_nodes(status))])
+
+
+def _print(session: CommandSession, fields: dict[str, Any], *lines: str) -> None:
+    if session.json:
+        session.printer.json(fields)
+    else:
+        session.printer.lines(map(clean, lines))

@@ -1,0 +1,128 @@
+"""`raftctl mute` and `unmute`, and how the health checks show muted warnings."""
+
+import json
+import time
+from binascii import a2b_base64
+
+import pytest
+
+from raftd.ha.cluster.findings import make
+from tests.raftctl.ha.test_units import Cluster
+from tests.support import canned
+
+LOCAL = "service-local-data"
+FOREVER = '{"until_ms": 0}'
+
+
+@pytest.fixture(autouse=True)
+def keys(daemon):
+    def txn(asked):
+        del cluster.keys[a2b_base64(asked["then"][0]["delete"]).decode()]
+        return {"succeeded": True, "revision": 42, "failed": [], "results": []}
+
+    cluster = Cluster(daemon)
+    daemon.answers["Txn"] = txn
+    return cluster.keys
+
+
+@pytest.fixture(autouse=True)
+def status(daemon):
+    status = canned.healthy() | {"findings": [make(LOCAL, "warning", "db.service", "stays", "ls")]}
+    for each in status["members"]:
+        each["version"] = "0.10.0"
+    daemon.answers["GetStatus"] = lambda _: {"status": status}
+    return status
+
+
+def result(raftctl, *words):
+    done = raftctl(*words, "-o", "json")
+    assert done.code == 0, done.err
+    return json.loads(done.text)
+
+
+def test_both_commands_are_idempotent_with_either_spelling(raftctl, keys):
+    listed = {"code": LOCAL, "subject": "db", "until_ms": None, "matches": ["db.service"]}
+    assert result(raftctl, "mute", LOCAL, "db") == listed | {"changed": True, "warnings": []}
+    assert not result(raftctl, "mute", LOCAL, "db.service")["changed"]
+    assert keys == {f"raftd/mutes/{LOCAL}/db": FOREVER}
+    assert result(raftctl, "mute") == listed
+    assert not result(raftctl, "unmute", LOCAL, "d")["changed"]
+    assert result(raftctl, "unmute", LOCAL, "db.service")["changed"]
+    assert not result(raftctl, "unmute", LOCAL, "db")["changed"]
+    assert raftctl("mute").text == "No mutes.\n"
+
+
+def test_an_address_stands_for_its_set(raftctl, keys):
+    keys["raftd/agents/db.service/1.json"] = '{"units": ["raftd-address@192.0.2.10-24.service"]}'
+    assert result(raftctl, "mute", "address-unreachable", "192.0.2.10")["subject"] == "db"
+
+
+def test_unmuting_all_subjects(raftctl, keys):
+    for words in ([LOCAL], [LOCAL, "db"], ["disk-low"]):
+        raftctl("mute", *words)
+    keys[f"raftd/mutes/{LOCAL}/invalid"] = "junk"
+    assert (raftctl("unmute", LOCAL, "db").code, len(keys)) == (6, 4)
+    raftctl("unmute", LOCAL)
+    assert list(keys) == ["raftd/mutes/disk-low"]
+
+
+def test_expired_mutes_are_hidden_and_then_deleted(raftctl, keys, monkeypatch):
+    monkeypatch.setattr(time, "time_ns", lambda: 10**9)
+    assert result(raftctl, "mute", LOCAL, "--for", "1min")["until_ms"] == 61_000
+    monkeypatch.setattr(time, "time_ns", lambda: 61 * 10**9)
+    assert raftctl("mute").text == "No mutes.\n"
+    raftctl("mute", "disk-low")
+    assert list(keys) == ["raftd/mutes/disk-low"]
+
+
+def test_the_list_has_all_valid_mutes(raftctl, keys):
+    for name in (LOCAL, "disk-low/\x1b", "no-tolerance", "no-such-code"):
+        keys[f"raftd/mutes/{name}"] = FOREVER
+    keys["raftd/mutes/disk-slow"] = "junk"
+    assert [line.split() for line in raftctl("mute").text.splitlines()[1:]] == [
+        [LOCAL, "(all)", "never", "db.service"],
+        ["disk-low", r"\x1b", "never", "-"],
+    ]
+
+
+def test_the_command_reports_where_a_mute_has_no_effect(raftctl, status):
+    assert f"matches; {LOCAL} is reported for db.service" in raftctl("mute", LOCAL, "bd").text
+    assert "can still block a reboot" in raftctl("mute", "service-held").text
+    status["findings"][0]["severity"] = "critical"
+    assert "db.service is not muted while it is critical" in raftctl("mute", LOCAL).text
+    status["members"][0]["version"] = "0.5.0"
+    for words in ([], [LOCAL]):
+        assert "node1 runs raftd 0.5.0, which ignores mutes" in raftctl("mute", *words).text
+
+
+@pytest.mark.parametrize(
+    ("words", "code", "message"),
+    [
+        (("mute", "DISK_LOW"), 2, "did you mean `disk-low`?"),
+        (("unmute", "nginx"), 2, "`raftctl doctor` shows the code"),
+        (("mute", LOCAL, ""), 2, "SUBJECT"),
+        (("unmute", LOCAL, ".service"), 2, "SUBJECT"),
+        (("mute", LOCAL, b"\xff"), 2, "SUBJECT"),
+        (("mute", LOCAL, "--for", "0"), 2, "not a duration"),
+        (("mute", "--for", "1h"), 2, "requires a CODE"),
+        (("mute", LOCAL, "192.0.2.99"), 5, "no elected unit"),
+        (("mute", "service-down"), 6, "too serious"),
+        (("mute", "not-ready"), 6, "too serious"),
+    ],
+)
+def test_refusals(raftctl, keys, words, code, message):
+    done = raftctl(*words)
+    assert (done.code, keys) == (code, {})
+    assert message in done.err
+
+
+def test_a_muted_warning_stays_visible_and_hides_no_other(raftctl, status):
+    status["findings"][0]["muted"] = True
+    assert result(raftctl, "status", "--check")["reason"].endswith("failure; 1 muted warning")
+    assert result(raftctl, "doctor")["findings"] == status["findings"]
+    assert "db.service  (muted) stays" in raftctl("status").text
+    status["findings"].append(make("job-failed", "warning", "report", "failed", "ls"))
+    assert raftctl("status", "--check")[:2] == (1, b"RAFTD WARNING: report: failed\n")
+    done = raftctl("doctor")
+    heads = ["WARNING job-failed report", f"(muted) WARNING {LOCAL} db.service"]
+    assert (done.code, done.text.splitlines()[::4]) == (1, heads)
