@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import math
 from contextlib import suppress
+from functools import partial
 
 from raftd.errors import CallFailed
+from raftd.ha.agent import valid_settings
 from raftd.ha.agent.call_log import CallLog
 from raftd.ha.agent.eligibility import Eligibility
 from raftd.ha.agent.lock import QueuePlace
@@ -16,6 +18,7 @@ from raftd.ha.agent.shared_queries import SharedQueries
 from raftd.ha.agent.start_blockers import StartBlockers
 from raftd.ha.agent.states import Event, Interrupt, State, after
 from raftd.ha.agent.tenure import STEP_S, Tenure
+from raftd.ha.base.background import PeriodicTask
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.plain_files import text_of
 from raftd.ha.base.text import clean
@@ -35,6 +38,8 @@ from raftd.workloads.status import Status
 
 POLL_S = 1.0
 """How often the agent polls for changes that administrators have made."""
+PERSIST_S = 5.0
+"""How often the saved settings are compared with those in use."""
 STUCK_S = 5.0
 """The other hosts are told about a unit that still runs this long after an attempt to stop it."""
 
@@ -63,6 +68,7 @@ class Agent:
         """The settings ask for fencing. `tenure.is_fenced` tells whether the fence is armed."""
         self.notifications = Notifications(self.name, settings, host, files)
         self._reporting = Reporting(settings, self.tenure, queue, host, files)
+        self._persisting = PeriodicTask(host.etc, PERSIST_S, None)
         self._check = None if settings.check is None else Check(settings.check, host, files)
         self.standby_check: Check | None = None
         """The health check, if it runs on every host. A host on which it fails is not eligible."""
@@ -131,6 +137,9 @@ class Agent:
         )
         check = self.standby_check if self.state in {State.HELD, State.WAITING} else self._check
         self._reporting.publish(self.state, self.runner, self.blockers, check, known)
+        if self.state in {State.WAITING, State.RUNNING, State.HELD}:  # the node has accepted them
+            persist = partial(valid_settings.persist, self.name, self.files)
+            self._persisting.poll(self.host.now(), persist)
 
     def update_blockers(self, wait: Wait, *, has_lock: bool = False) -> None:
         """Update the blockers and log new ones. Forget the failures that a repair explains."""

@@ -1,11 +1,13 @@
-"""Keeps an invalid settings file from changing the behavior of an agent that is already running.
+"""Keeps an invalid settings file from changing the behavior of an agent.
 
-`validate` makes a reload fail. `choose` gives a new agent process the last valid settings.
+`validate` makes a reload fail. `choose` gives a new agent process the last valid settings, and
+`persist` saves them for the next boot.
 """
 
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
@@ -25,10 +27,10 @@ _NODE_S = 0.2
 
 def validate(queue: Queue, files: Files, timeout_s: float) -> dict[str, Any]:
     """Return the decoded settings file. Raises Failure if it is invalid, or if it changes the times
-    of a running agent to values that the node rejects."""
+    of an existing agent to values that the node rejects."""
     table, lease = settings.read(queue.unit), files.load_lease()
     chosen, last = settings.from_table(table), _last_valid(files)
-    if lease is not None and chosen.margins not in {Margins(), (last or lease).margins}:
+    if (before := last or lease) and chosen.margins not in {Margins(), before.margins}:
         margins = chosen.margins_for([each.name for each in files.members()])
         try:
             queue.try_session(margins.ttl_s, margins.term_s, timeout_s)
@@ -47,12 +49,25 @@ def choose(queue: Queue, files: Files, log: Callable[[str], None]) -> Settings:
         if (last := _last_valid(files)) is None:
             raise
         log(f"<4>using the last valid settings: {failure}")
+        files.save_state("settings", _last_text(files))
         return last
     files.save_state("settings", json.dumps(table))
     return settings.from_table(table)
 
 
+def persist(unit: str, files: Files) -> None:
+    """Save the settings in use durably, or the defaults if their file was deleted. This accesses
+    the disk. Raises OSError."""
+    if text := files.state("settings"):
+        files.save_settings(text if os.path.lexists(settings.path_of(unit)) else "{}")
+
+
+def _last_text(files: Files) -> str:
+    return files.state("settings") or files.saved_settings()
+
+
 def _last_valid(files: Files) -> Settings | None:
     with suppress(ValueError):
-        return settings.from_table(json.loads(files.state("settings")))
+        if isinstance(table := json.loads(_last_text(files)), dict):
+            return settings.from_table(table)
     return None

@@ -21,8 +21,9 @@
 /etc/raftd/elected/NAME.users   A line for each unit outside the set that requires a mount of it,
                                 with the kind of its guard: Assert or Condition.
 /etc/raftd/elected/NAME.hold    The lease of a hold on this host.
+/etc/raftd/elected/NAME.settings  The last valid settings, for the next boot. Only root can read it.
 
-The last three are in /etc because generators run before a separate /var is mounted. A running
+These are in /etc because generators run before a separate /var is mounted. A running
 agent uses them and the unit files only through `Host.etc`, because their file system may hang.
 raftd.ha.fence.files describes the files that the agent shares with the watchdog daemon.
 """
@@ -52,6 +53,7 @@ from raftd.ha.base.plain_files import (
     text_of,
 )
 from raftd.ha.fence.files import FenceFiles
+from raftd.ha.local import settings
 from raftd.ha.systemd.unit import AGENT, TRIGGERS, address_of, disk_of, elected_by
 from raftd.ha.systemd.unit_set import ALIAS, NEEDS_A_PATH, SetUnit
 
@@ -150,9 +152,12 @@ class Files(FenceFiles):
         for suffix in ("lease", "fenced", "settings", "check"):
             remove(f"{self._permit}.{suffix}")
         if self._name in self.elected():
+            if not os.path.lexists(settings.path_of(self._name)):
+                with suppress(OSError):
+                    remove(f"{self._saved}/{self._name}.settings")
             return True
         remove(f"{self._permit}.notify")
-        for suffix in ("set", "users"):
+        for suffix in ("set", "users", "settings"):
             with suppress(OSError):  # the file means nothing without an agent
                 os.unlink(f"{self._saved}/{self._name}.{suffix}")
         overwrite(self._permit, b"unelected\n")  # the guards stay until systemd is reloaded
@@ -166,6 +171,19 @@ class Files(FenceFiles):
         if not (text and self._publish(f"{self._name}.{kind}", text)):
             with suppress(OSError):
                 remove(f"{self._permit}.{kind}")
+
+    def saved_settings(self) -> str:
+        """Return the text of `save_settings`. It has commands, so no other user may have access."""
+        with suppress(OSError):
+            found = os.stat(path := f"{self._saved}/{self._name}.settings")
+            if found.st_uid == os.geteuid() and not found.st_mode & 0o077:
+                return text_of(path)
+        return ""
+
+    def save_settings(self, text: str) -> None:
+        if text != self.saved_settings():
+            self._create_directory()
+            replace_file(f"{self._saved}/{self._name}.settings", text.encode(), 0o600, sync=True)
 
     def shared_result(self, name: str) -> str:
         return text_of(f"{self._run}/{name}.news")
