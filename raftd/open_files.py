@@ -7,6 +7,7 @@ Each connection needs one file descriptor (getrlimit(2)). Connections are bound 
 from __future__ import annotations
 
 import logging
+import os
 import resource
 import threading
 import time
@@ -85,3 +86,11 @@ def with_retries(call: Callable[..., T], *args: object) -> T:
                 log.warning("waiting for a free file descriptor: %s", error)
                 waiting = True
         time.sleep(RETRY_INTERVAL)
+
+
+def is_at(descriptor: int, path: os.PathLike[str]) -> bool:
+    """Return whether `path` still leads to the open file, without opening it. Raises OSError."""
+    try:
+        return os.path.samestat(os.fstat(descriptor), os.stat(path))  # noqa: PTH116
+    except FileNotFoundError:
+        return False

@@ -141,7 +141,9 @@ def read_pem(path: Path, *kinds: str, remedy: str = _COPY) -> str:
             raise CredentialsError(f"{path}: is not a regular file; give the path of the PEM file")
         return pem.extract(path.read_bytes(), *kinds)
     except PermissionError as error:
-        raise CredentialsError(f"{path}: permission denied; run: chown {_user()} {path}") from error
+        raise CredentialsError(
+            f"{path}: permission denied; run: chown {node_user()} {path}"
+        ) from error
     except OSError as error:
         raise CredentialsError(f"{path}: cannot be read ({error.strerror}); {remedy}") from error
     except pem.PemError as error:
@@ -190,11 +192,11 @@ def require_private(key: Path) -> None:
     found = key.stat()
     if found.st_mode & 0o007 or (found.st_mode & 0o070 and found.st_gid != 0):
         raise CredentialsError(
-            f"{key}: other users can read this key; run: {give_key(key, _user())}"
+            f"{key}: other users can read this key; run: {give_key(key, node_user())}"
         )
 
 
-def _user() -> str:
+def node_user() -> str:
     """Return the user that runs this node, which is the service user if the caller is root."""
     try:
         return pwd.getpwuid(os.geteuid()).pw_name if os.geteuid() != 0 else SERVICE_USER

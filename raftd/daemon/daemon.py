@@ -23,11 +23,13 @@ from raftd.api.auth.publishing import publish_node
 from raftd.api.leases.session_files import SessionFiles
 from raftd.config import config as configuration
 from raftd.config import credentials, shared
-from raftd.config.config import Config, ConfigError
+from raftd.config.config import Config
 from raftd.config.credentials import Credentials
 from raftd.daemon import formats, own_keys, ports, process, readiness, reserve
 from raftd.daemon.fatal import cause_of, explain
+from raftd.daemon.next_start import require_address
 from raftd.daemon.recording import Recording, recording
+from raftd.daemon.rehearsal import Rehearsal
 from raftd.daemon.reload import Reload
 from raftd.daemon.systemd import ServiceManager, status_line
 from raftd.exit_status import ExitStatus
@@ -164,15 +166,18 @@ async def _run(
             keys=keys,
         )
         record.start(node)
+        rehearsal = Rehearsal(config, node, store, transport)
+        node.examination.rehearse = rehearsal.findings
         background.WRITER.has_sessions = lambda: node.applier.has_sessions
         manager = ServiceManager(scheduler)
         reload = Reload(scheduler, config, manager, transport)
         try:
-            _require_address(config, node)
+            require_address(config, node.core.state.configuration)
             _warn_of_other_members(config, node)
             with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals:
                 async with trio.open_nursery() as nursery:
                     await nursery.start(node.run)
+                    nursery.start_soon(rehearsal.run)
                     await _serve(scheduler, config, node, manager, reload, signals)
                     nursery.cancel_scope.cancel()
         finally:
@@ -295,20 +300,6 @@ async def _until_stopped(reload: Reload, signals: AsyncIterator[int]) -> None:
         if number != signal.SIGHUP:
             return
         reload.in_background()
-
-
-def _require_address(config: Config, node: Node) -> None:
-    """Raise ConfigError if this node has no address although there are other members. The file may
-    date from when the node was the only member."""
-    members = node.core.state.configuration
-    if config.listen or not set(members.members) - {config.name}:
-        return
-    own = members.addresses.get(config.name, "")
-    problem = (
-        f"{config.source}: members: {config.name} needs an address, because the cluster has other"
-        f' members; set {config.name} = "{own}"'
-    )
-    raise ConfigError([problem])
 
 
 def _warn_of_other_members(config: Config, node: Node) -> None:

@@ -11,10 +11,16 @@ from raftd.raft.configuration import Configuration
 
 
 def load(config: Config) -> tuple[Config, KeyStore]:
-    """Read the node's keys. The returned configuration has no [tls] if no member needs the
-    CA any more. Raises CredentialsError, StorageError."""
+    """Read the node's keys. Return the `effective` configuration too. Raises CredentialsError,
+    StorageError."""
     store = KeyStore(config.data_dir)
-    keyring = store.load()
+    store.load()
+    return effective(config, store), store
+
+
+def effective(config: Config, store: KeyStore) -> Config:
+    """Drop [tls] if no member needs the CA any more. Raises CredentialsError without a key."""
+    keyring = store.keyring
     if keyring.roster is None:
         if config.own_keys:
             raise CredentialsError(
@@ -23,7 +29,7 @@ def load(config: Config) -> tuple[Config, KeyStore]:
             )
     elif keyring.key is not None and not keyring.roster.members.with_authority:
         config = msgspec.structs.replace(config, tls=None)
-    return config, store
+    return config
 
 
 def initial(store: KeyStore) -> Configuration | None:

@@ -52,6 +52,9 @@ class Health:
         self.wrong_state: str | None = None
         """Why this node's state cannot be trusted. While it is set, the node applies nothing and
         serves no clients."""
+        self.data_lost = False
+        """Whether data files were deleted. The node still serves, but may be unable to send older
+        entries to a follower."""
         self._log_event = self._state_event = ""
         self._saves: deque[tuple[float, float]] = deque(maxlen=OF_SAVES)
         self.backoff = Backoff(raft, stall_limit)
@@ -114,8 +117,9 @@ class Health:
 
     @property
     def rank(self) -> int:
-        """This node's effective leadership priority: 0 while it is drained or backing off."""
-        return 0 if self._disk.standing.drained or self.backoff.is_active else self.priority
+        """This node's effective leadership priority: 0 while it should not be the leader."""
+        is_last_resort = self._disk.standing.drained or self.backoff.is_active or self.data_lost
+        return 0 if is_last_resort else self.priority
 
     @property
     def is_quick(self) -> bool:
@@ -148,6 +152,11 @@ class Health:
                 log.warning("%s", problem, extra=events.fields(event))
             else:
                 log.info("the state can be written again", extra=events.fields("disk-recovered"))
+            self.update()
+
+    def set_data_lost(self, *, is_lost: bool) -> None:
+        if is_lost != self.data_lost:
+            self.data_lost = is_lost
             self.update()
 
     def distrust_state(self, reason: str) -> None:

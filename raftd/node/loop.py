@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Sequence
+from errno import ENOENT
 
 import trio
 
@@ -25,7 +26,7 @@ from raftd.node.requests.writes import Writes
 from raftd.node.saver import Saver
 from raftd.raft.update import EntriesWanted, Note, SnapshotChunk, Update
 from raftd.scheduler.scheduler import Timer
-from raftd.storage.disk import DirectoryDamaged
+from raftd.storage.disk import DirectoryDamaged, StorageFailed
 
 log = logging.getLogger("raftd.raft")
 
@@ -189,6 +190,11 @@ class Loop:
             about = events.fields("damage-found", index=wanted.first_index, peer=wanted.peer)
             log.error("cannot read the log for %s: %s", wanted.peer, error, extra=about)  # noqa: TRY400
             raise
+        except StorageFailed as error:
+            if error.errno != ENOENT:
+                raise
+            entries = []  # The log was deleted, and this node may have the last copy of the state.
+            await trio.sleep(1)
         except LookupError:
             entries = []
         self._raft.entries_read(wanted.peer, entries)

@@ -146,7 +146,7 @@ class Node:
         self.log_view = LogView(core, self.applier)
         self.warnings = [warnings, self.keys.warnings]
         """Functions that return warnings. Components that are created later append their own."""
-        examination = Examination(
+        self.examination = examination = Examination(
             core,
             self.peers,
             self.log_view,

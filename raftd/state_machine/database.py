@@ -23,7 +23,7 @@ import sqlite3
 from collections.abc import Callable
 from pathlib import Path
 
-from raftd.open_files import with_retries
+from raftd.open_files import is_at, with_retries
 from raftd.state_machine import features, formats
 from raftd.state_machine.errors import (
     CorruptState,
@@ -213,6 +213,11 @@ class Syncing:
         except OSError as error:
             self.close()
             raise in_words(error, path) from error
+
+    def lost_file(self) -> Path | None:
+        """Return a file that was deleted or replaced since it was opened, or None."""
+        pairs = zip(self._handles, files(self._path), strict=False)
+        return next((path for handle, path in pairs if not is_at(handle, path)), None)
 
     def sync(self) -> None:
         """Make all earlier commits durable. Raises StateLost."""

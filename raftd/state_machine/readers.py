@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import sqlite3
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from time import perf_counter
 
@@ -29,10 +29,14 @@ def first_answers(answers: Iterator[bytes]) -> list[bytes]:
 
 
 class Readers:
-    """Hands out read-only connections to the database at `path`, and keeps a few open."""
+    """Hands out read-only connections to the database at `path`, and keeps a few open.
 
-    def __init__(self, path: Path) -> None:
+    While `is_lost` is true, the path leads to another file or to none, and readers share the
+    connections that are already open."""
+
+    def __init__(self, path: Path, is_lost: Callable[[], object]) -> None:
         self._path = path
+        self._is_lost = is_lost
         self._changed = threading.Condition()
         self._idle: list[sqlite3.Connection] = []
         self._in_use = 0
@@ -43,7 +47,7 @@ class Readers:
     def connection(self) -> Iterator[sqlite3.Connection]:
         """Lend a connection for one read. Wait first if readers are paused."""
         with self._changed:
-            self._changed.wait_for(lambda: not self._paused)
+            self._changed.wait_for(self._can_lend)
             if self._closed:
                 raise ValueError("the state is closed")
             connection = self._idle.pop() if self._idle else None
@@ -83,6 +87,9 @@ class Readers:
             self._closed = True
             self._changed.wait_for(lambda: not self._in_use)
             self._close_idle()
+
+    def _can_lend(self) -> bool:
+        return not (self._paused or (self._in_use and not self._idle and self._is_lost()))
 
     def _close_idle(self) -> None:
         while self._idle:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import logging
 import sqlite3
+import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
@@ -61,8 +62,9 @@ class SqliteState:
         self._durable = durable
         self._make_tables = tables
         self._tables = tables()
+        self._replacing = threading.Lock()
         self._open()
-        self._readers = Readers(self._path)
+        self._readers = Readers(self._path, self.lost_file)
         self._interrupted = self._closed = False
 
     def _open(self) -> None:
@@ -92,6 +94,16 @@ class SqliteState:
     @property
     def last_session_index(self) -> int:
         return self._tables.last_session_index
+
+    def lost_file(self) -> Path | None:
+        """Return a file that somebody else has deleted or replaced, or None."""
+        with self._replacing, suppress(OSError):
+            return None if self._syncing is None else self._syncing.lost_file()
+        return None
+
+    def _require_files(self) -> None:
+        if (file := self.lost_file()) is not None:
+            raise StateError(errno.ENOENT, "the file was deleted or replaced", str(file))
 
     def apply(
         self,
@@ -177,6 +189,7 @@ class SqliteState:
     def checkpoint(self, alone: bool) -> None:
         if self._syncing is None:
             return
+        self._require_files()
         with self._os_errors:
             self._batches.flush()
             if not alone:
@@ -209,6 +222,7 @@ class SqliteState:
                 connection.set_progress_handler(None, 0)
 
     def reader(self) -> sqlite3.Connection:
+        self._require_files()
         self.flush()
         with self._os_errors:
             # Not a pooled connection, which `restore` and `close` would wait for.
@@ -237,17 +251,21 @@ class SqliteState:
             raise FileExistsError(errno.EEXIST, "the snapshot file already exists", str(path))
         self.flush()
         with OSErrors(path, self._path):
-            source = database.connect(self._path, mode="ro")
-            try:
-                watch = copies.SnapshotSyncer(path, self._must_stop)
-                source.set_progress_handler(watch, _PROGRESS_STEPS)
-                # This reads in its own transaction, which blocks no writer in WAL mode.
-                source.execute("VACUUM INTO ?", (str(path),))
-            except sqlite3.Error:
-                path.unlink(missing_ok=True)
-                raise
-            finally:
-                source.close()
+            with (
+                self._readers.connection()
+                if self.lost_file()
+                else closing(database.connect(self._path, mode="ro"))
+            ) as source:
+                try:
+                    watch = copies.SnapshotSyncer(path, self._must_stop)
+                    source.set_progress_handler(watch, _PROGRESS_STEPS)
+                    # This reads in its own transaction, which blocks no writer in WAL mode.
+                    source.execute("VACUUM INTO ?", (str(path),))
+                except sqlite3.Error:
+                    path.unlink(missing_ok=True)
+                    raise
+                finally:
+                    source.set_progress_handler(None, 0)
             if self._syncing is not None:
                 # Pages whose writing has failed are still in memory, and would be in the copy.
                 self._syncing.sync()
@@ -274,7 +292,7 @@ class SqliteState:
             with _as_snapshot(path):
                 copies.copy(path, self._incoming, self._tables)
                 copies.verify(self._incoming, self._tables, path)
-            with self._os_errors, self._readers.paused(), self._batches.lock:
+            with self._os_errors, self._readers.paused(), self._batches.lock, self._replacing:
                 remove(self._path)
                 # SQLite notices that its file is gone, and does not touch the next one at its path.
                 self._batches.close()
@@ -284,6 +302,8 @@ class SqliteState:
                 self._open()
         finally:
             remove(self._incoming)
+        with suppress(StateError):
+            self._read_flushed([])  # like `check`, keep a reader open in case the file is deleted
         logger.debug("restored the state from %s, index %d", path, self.last_applied)
 
     def scratch(self) -> SqliteState:

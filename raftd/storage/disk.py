@@ -16,7 +16,7 @@ and a later call may succeed.
 from __future__ import annotations
 
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
@@ -24,6 +24,7 @@ import msgspec
 from raftd.raft.configuration import Configuration
 from raftd.raft.log import Entry, EntryType
 from raftd.raft.persistent import HardState, SnapshotMetadata
+from raftd.storage import losses
 from raftd.storage.change import Change, DiskHealth
 from raftd.storage.cluster_id import CLUSTER_ID_BYTES
 from raftd.storage.directory import (
@@ -254,6 +255,15 @@ class Disk:
     def segments(self) -> list[SegmentInfo]:
         """Describe the log's segment files, oldest first."""
         return self._wal.segments()
+
+    def losses(self) -> Iterator[str]:
+        """Describe the real files that were deleted, replaced or truncated. Raises OSError."""
+        yield from self._wal.losses()
+        yield from self._hard_state.losses()
+        yield from losses.of_directory(self._directory, self.identity)
+        if (newest := self._snapshots.newest) is not None:
+            found = [*losses.of_snapshot(REAL_FILES, self._directory.snapshots, newest)]
+            yield from found if self._snapshots.newest is newest else ()
 
     def prepare_spare(self) -> None:
         """Preallocate the log's next segment. Raises DiskFull, StorageFailed."""

@@ -19,7 +19,7 @@ from zlib import crc32
 
 import msgspec
 
-from raftd.storage.errors import DirectoryDamaged, DirectoryMismatch, DiskFull, is_full
+from raftd.storage.errors import DirectoryDamaged, DirectoryMismatch, DiskFull, has_no_room
 from raftd.storage.files import Files, naming
 
 VERSION = 5
@@ -42,7 +42,7 @@ def write(files: Files, path: Path, kind: str, value: msgspec.Struct, version: i
             files.close(handle)
         files.rename(temporary, path)
     except OSError as error:
-        if not is_full(error):
+        if not has_no_room(error):
             raise
         remove_if_exists(files, temporary)
         raise DiskFull("write", path, error.errno or 0) from error

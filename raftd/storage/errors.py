@@ -93,12 +93,13 @@ class StorageFailed(StorageError):
 
 
 class DiskFull(StorageError):
-    """There is no space or quota left. Nothing was changed, and the call may succeed later."""
+    """There is no room for new data. Nothing was changed, and the call may succeed later."""
 
     def __init__(self, what: str, path: Path, errno: int) -> None:
-        super().__init__(
-            f"cannot {what} {path}: {os.strerror(errno)}; no data was lost: free some space."
-        )
+        advice = "no data was lost: free some space"
+        if errno == codes.ENOENT:
+            advice = "its directory was deleted: run `raftctl doctor`"
+        super().__init__(f"cannot {what} {path}: {os.strerror(errno)}; {advice}.")
         self.what = what
         self.path = path
         self.errno = errno
@@ -121,6 +122,12 @@ class SnapshotRejected(StorageError):
 def is_full(error: OSError) -> bool:
     """Return whether the disk or quota is full. This is the only error that can be retried."""
     return error.errno in _FULL
+
+
+def has_no_room(error: OSError) -> bool:
+    """Return whether a temporary file lacks space or its directory. A node whose directory was
+    deleted must not exit, because its open files may be the last copy of the data."""
+    return is_full(error) or error.errno == codes.ENOENT
 
 
 @contextmanager

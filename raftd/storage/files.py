@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from raftd.open_files import with_retries
+from raftd.open_files import is_at, with_retries
 
 PRIVATE = 0o700
 _ZEROS = bytes(64 << 10)
@@ -101,6 +101,10 @@ class Files(ABC):
 
     @abstractmethod
     def random(self, size: int) -> bytes: ...
+
+    def is_at(self, handle: int, path: Path) -> bool:
+        """Return whether `path` still leads to the open file."""
+        return True
 
     def read_all(self, handle: int, size: int, offset: int) -> bytes:
         """Return `size` bytes, fewer only at the file's end."""
@@ -225,6 +229,9 @@ class RealFiles(Files):
 
     def random(self, size: int) -> bytes:
         return os.urandom(size)
+
+    def is_at(self, handle: int, path: Path) -> bool:
+        return is_at(handle, path)
 
 
 def _open(path: Path, flags: int) -> int:

@@ -28,10 +28,12 @@ in the page cache and looks durable, but is not.
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterator
 from pathlib import Path
 from zlib import crc32
 
 from raftd.raft.persistent import HardState
+from raftd.storage import losses
 from raftd.storage.document import remove_if_exists
 from raftd.storage.errors import (
     DirectoryDamaged,
@@ -127,6 +129,12 @@ class HardStateFile:
             self._files.fdatasync(self._handle)
             self._sequence, self.value = sequence, state
             self._copy(slot, SLOT_OFFSETS[1 - sequence % 2])
+
+    def losses(self) -> Iterator[str]:
+        """See raftd.storage.losses. One slot is enough for a start."""
+        files, sizes = self._files, range(SECTOR, FILE_SIZE + 1)
+        is_replaced = not files.is_at(self._handle, self._path)
+        return losses.of_file(files, self._path, sizes, is_replaced=is_replaced)
 
     def close(self) -> None:
         self._files.close(self._handle)

@@ -216,7 +216,7 @@ def _frame_header(
 class Segment:
     """A segment in use. `used` is the offset after its last frame or seal."""
 
-    __slots__ = ("header", "limit", "path", "sealed", "used")
+    __slots__ = ("header", "is_replaced", "limit", "path", "sealed", "used")
 
     def __init__(self, directory: Path, header: Header, used: int = SECTOR) -> None:
         self.header = header
@@ -224,6 +224,8 @@ class Segment:
         self.path = directory / header.name
         self.used = used
         self.sealed = False
+        self.is_replaced = False
+        """Whether `path` no longer led to this segment when it was sealed."""
 
     def has_room(self, length: int) -> bool:
         """Return whether a frame with `length` bytes of records fits."""

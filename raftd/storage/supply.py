@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from raftd.storage import segment as form
 from raftd.storage.document import remove_if_exists
-from raftd.storage.errors import DiskFull, is_full
+from raftd.storage.errors import DiskFull, has_no_room
 from raftd.storage.files import Files
 from raftd.storage.segment import MIN_SEGMENT, SECTOR, Header
 
@@ -61,6 +61,8 @@ class SegmentSupply:
         Raises DiskFull.
         """
         with self._lock:
+            if self.spare_bytes and self._files.size(self._ahead) != self.spare_bytes:
+                self.spare_bytes = 0  # somebody has deleted or truncated it
             spare = self.spare_bytes
             use_spare = 0 < spare >= least and header.size == self._segment_bytes
             if use_spare:
@@ -100,7 +102,7 @@ class SegmentSupply:
         try:
             yield
         except OSError as error:
-            if not is_full(error):
+            if not has_no_room(error):
                 raise
             remove_if_exists(self._files, path)
             what = "create the next log segment"

@@ -12,7 +12,8 @@ from __future__ import annotations
 
 import threading
 from bisect import bisect_left
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import accumulate
 from pathlib import Path
 from typing import NoReturn
@@ -20,6 +21,7 @@ from typing import NoReturn
 import msgspec
 
 from raftd.raft.log import Entry
+from raftd.storage import losses
 from raftd.storage import segment as form
 from raftd.storage.errors import DiskFull, NotInLog, is_full
 from raftd.storage.files import Files, PartialWrite, naming
@@ -121,6 +123,19 @@ class Wal:
     def segments(self) -> list[SegmentInfo]:
         with self._lock:
             return [self._describe(segment) for segment in self._segments]
+
+    def losses(self) -> Iterator[str]:
+        """See raftd.storage.losses. A segment leaves the list before its file is deleted, and is
+        sealed before its handle is closed, so each result is confirmed afterwards."""
+        for each in self._segments[:]:
+            is_replaced, size = each.is_replaced, each.header.size
+            with suppress(OSError):
+                if not (each.sealed or self._files.is_at(self._handle, each.path)):
+                    is_replaced = not each.sealed
+            sizes = range(size, size + 1)
+            for loss in losses.of_file(self._files, each.path, sizes, is_replaced=is_replaced):
+                if each in self._segments[:]:
+                    yield loss
 
     def append(self, entries: Sequence[Entry]) -> None:
         """Make contiguous entries durable. They replace all entries from their first index on."""
@@ -292,6 +307,7 @@ class Wal:
         self._files.fsync_dir(self._directory)
         active = self._active
         if not active.sealed:
+            active.is_replaced = not self._files.is_at(self._handle, active.path)
             seal = form.encode_seal(active.header.salt, active.used, self._index.next_index)
             self._files.write_all(self._handle, seal, active.used)
             self._files.fdatasync(self._handle)
@@ -316,8 +332,9 @@ class Wal:
 
     def _unlink(self, segment: Segment) -> None:
         """Delete a segment durably before the next one, so that a crash cannot leave a gap."""
-        self._files.unlink(segment.path)
-        self._files.fsync_dir(self._directory)
+        with suppress(FileNotFoundError):  # somebody else has deleted it
+            self._files.unlink(segment.path)
+            self._files.fsync_dir(self._directory)
 
     def _reader(self, sequence: int, index: int) -> SegmentReader:
         """Open a segment. After that it can be read even if it is deleted."""

@@ -129,6 +129,12 @@ async def connect(address: Address, ips: Sequence[str]) -> socket.socket:
     raise NotConnected("; ".join(each))
 
 
+async def probe(address: Address) -> None:
+    """Connect like a new process, which remembers no IP address. Raises NotConnected."""
+    ips = await resolve(address.host) if address.is_name else [address.host]
+    (await connect(address, ips)).close()
+
+
 def family_of(ip: str) -> socket.AddressFamily:
     return socket.AF_INET6 if ":" in ip else socket.AF_INET
 

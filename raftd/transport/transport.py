@@ -20,7 +20,7 @@ from raftd.config import revocation
 from raftd.config.credentials import Credentials, CredentialsError
 from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Scheduler
-from raftd.transport import anonymous, troubles
+from raftd.transport import anonymous, hosts, troubles
 from raftd.transport.dialers import Dialer, TlsDialer, open_tls
 from raftd.transport.errors import AddressInUse, CannotListen, NotConnected, Unreachable
 from raftd.transport.peer import Peer
@@ -230,8 +230,7 @@ class Transport:
         """Why others cannot connect to this node, or else a warning about its certificate."""
         if self._server is not None and self._server.problem is not None:
             return self._server.problem
-        own = self._tls.credentials if self._tls.own_key is None else None
-        if own is None:
+        if (own := self.presented) is None:
             return None
         if own.untimely and self._server is not None and self._server.connections:
             # Peers have connected since, so they trust it: a clock was corrected.
@@ -252,6 +251,22 @@ class Transport:
         if origin and known.dialer is not None and known.dialer.host.lacks(origin):
             trouble = troubles.with_origin(trouble, origin)
         return f"{known.address}: {trouble}"
+
+    async def try_connection(self, name: str) -> str | None:
+        """Open and close a new connection to a connected peer. Return why that fails, or None."""
+        dialer = self._dialer(name)
+        if dialer is None or not dialer.is_connected or dialer.host.address.path:
+            return None
+        try:
+            await hosts.probe(dialer.host.address)
+        except NotConnected as error:
+            return f"{dialer.host.address}: {error}"
+        return None
+
+    @property
+    def presented(self) -> Credentials | None:
+        """The certificate files in use, or None if this node presents its own key or nothing."""
+        return self._tls.credentials if self._tls.own_key is None else None
 
     def is_refused_by(self, name: str) -> bool:
         """Return whether the peer rejected this node's certificate in the last attempt."""

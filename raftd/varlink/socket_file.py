@@ -14,12 +14,14 @@ import stat
 from contextlib import suppress
 from pathlib import Path
 
+from raftd.config.credentials import node_user
 from raftd.wire.address import MAX_SOCKET_PATH_BYTES
 
 MODE = 0o660
 _BACKLOG = 512
 """The listen backlog. A longer one would make each client wait longer under a sustained flood."""
 _PROBE_TIMEOUT = 1.0
+_NOT_IN_GROUP = "the node's user is not in group {!r} (socket_group); add the user to it"
 _ONLY_FOR_THE_SERVICE = (
     "; if only the service cannot write there, allow it with ReadWritePaths= (see socket in"
     " raftd.toml(5))"
@@ -76,8 +78,7 @@ class SocketFile:
         except PermissionError as error:
             if group_id is None or not self._inode:
                 raise SocketError(self.path, _reason(error)) from error
-            reason = f"the node's user is not in group {group!r} (socket_group); add the user to it"
-            raise SocketError(self.path, reason) from error
+            raise SocketError(self.path, _NOT_IN_GROUP.format(group)) from error
         except OSError as error:
             raise SocketError(self.path, _reason(error)) from error
 
@@ -87,6 +88,16 @@ class SocketFile:
         with suppress(OSError):  # the file or its directory is already gone
             if self._inode and self.path.lstat().st_ino == self._inode:
                 self.path.unlink()
+
+
+def check(path: Path, group: str | None) -> None:
+    """Raise SocketError if this process could not create the socket. This changes nothing."""
+    own = os.getegid() if group is None else _group_id(path, group)
+    groups = {*os.getgroups(), *os.getgrouplist(node_user(), os.getegid())}
+    if os.geteuid() and own not in groups:
+        raise SocketError(path, _NOT_IN_GROUP.format(group))
+    if not os.access(parent := next(filter(Path.exists, path.parents)), os.W_OK | os.X_OK):
+        raise SocketError(path, f"{parent} is not writable{_ONLY_FOR_THE_SERVICE}")
 
 
 def _group_id(path: Path, group: str) -> int:

@@ -28,6 +28,7 @@ CODES = {
     "link-down": Kind(),
     "link-blocked": Kind(blocks_reboot=True),
     "next-start-fails": Kind(blocks_reboot=True),
+    "next-start-unknown": Kind(),
     "leader-degraded": Kind(),
     "not-ready": Kind(blocks_reboot=True),
     "no-tolerance": Kind(blocks_reboot=True),

@@ -221,7 +221,9 @@ class Replica:
         copy, report, owners = self._copy, self._report, self._disk.record.owners
         view = copy.read_view()
         if self._take_turn("check", RETRY_S if report.problem else CHECK_S) and not view.frozen:
-            report = report._replace(problem=Drbd(copy).problem(), ids=())
+            # The handlers and this daemon's next start need the file.
+            unusable = "" if find(copy.name) else f"{copy.saved('json')} is missing or invalid"
+            report = report._replace(problem=unusable or Drbd(copy).problem(), ids=())
         if len(report.ids) != len(owners):
             report = report._replace(ids=tuple(map(_id_of, owners)))
         if self._take_turn("progress", RETRY_S) or view != report.view:

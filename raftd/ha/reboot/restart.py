@@ -15,7 +15,7 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.cluster.session import Session, fetch_status
 from raftd.ha.cluster.survey import do, leases
 from raftd.ha.local.files import Files
-from raftd.ha.reboot import turns
+from raftd.ha.reboot import comeback, turns
 from raftd.ha.reboot.steps import problem, wait_until_none, why_unsafe_to_stop
 from raftd.ha.reboot.this_host import Postponed, RebootHost
 from raftd.workloads.reboots import NO_BOOT, Turn
@@ -41,7 +41,7 @@ def restart_node(session: Session, host: RebootHost, unit: str) -> str:
         raise Failure("refused: this host is shutting down", ExitCode.REFUSED)
     name, lease = _take_turn(session, host)
     try:
-        wait_until_none(session, host, why_unsafe_to_stop)
+        comeback.check(wait_until_none(session, host, why_unsafe_to_stop), host, reboots=False)
         _check_services(session)
     except BaseException:
         _release(session, lease)
@@ -59,6 +59,7 @@ def _take_turn(session: Session, host: RebootHost) -> tuple[str, int]:
     status: Status = fetch_status(session)  # type: ignore[assignment]
     if before is not None and turns.is_in_use(before, status):
         raise Postponed(turns.describe(before, status))
+    comeback.check(status, host, reboots=False)
     name, now_ms = status["node"], turns.agreed_ms(status, int(host.time() * 1000))
     lease = do(session, calls.grant(TURN_S)).id
     # With `drained`, a `raftctl reboot` that finds this turn releases it without an undrain.

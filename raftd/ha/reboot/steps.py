@@ -15,7 +15,7 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import findings
 from raftd.ha.cluster.session import Session, fetch_status
 from raftd.ha.cluster.survey import why_needed
-from raftd.ha.reboot import turns, work
+from raftd.ha.reboot import comeback, turns, work
 from raftd.ha.reboot.this_host import CHECKS, Postponed, RebootHost
 from raftd.workloads.reboots import Turn, is_overdue
 
@@ -85,6 +85,7 @@ class Steps:
         self._say("rebooted", f"{turn.node} has rebooted and is healthy: the next host may reboot")
 
     def _take(self, before: Turn | None, name: str) -> Turn:
+        comeback.check(self._status(), self._host, reboots=True)
         status = wait_until_none(self._session, self._host, why_unsafe_to_stop)
         self._check_idle(name)
         own = turns.member(status, name)
@@ -180,6 +181,9 @@ def why_unsafe_to_stop(status: Status, node: str | None = None) -> str | None:
         return f"the cluster cannot write: {status.get('reason')}"
     if node not in status["must_not_stop"]:
         return None
+    for each in findings.of(status):
+        if each["code"] == "data-deleted":
+            return findings.message(each)
     silent = [each["name"] for each in status["members"] if not each["reachable"]]
     why = f"no response from {', '.join(silent)}" if silent else "run `raftctl status` for details"
     return f"the cluster cannot write without {node}: {why}"

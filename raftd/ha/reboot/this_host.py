@@ -104,6 +104,23 @@ class RebootHost:
             raise Failure(message, ExitCode.REFUSED) from None
         return True
 
+    def start_obstacle(self, node: str, *, at_boot: bool) -> str | None:
+        """Return why the installed version certainly could not start raftd@NODE, or None."""
+        unit, file = f"raftd@{node}", f"/etc/raftd/{node}.toml"
+        try:
+            names = "--property=ActiveState,ExecStart,User,UnitFileState"
+            shown = set(programs.run("systemctl", "show", names, "--", unit).split())
+            if not {"ActiveState=active", "User=raftd", file} <= shown:
+                return None  # it is not the package's service
+            if at_boot and shown & {"UnitFileState=disabled", "UnitFileState=enabled-runtime"}:
+                return f"{unit} is not enabled: run `systemctl enable {unit}`"
+            as_node = ("setpriv", "--reuid=raftd", "--regid=raftd", "--init-groups")
+            programs.run(*as_node, "/usr/sbin/raftd", "check-config", file)
+        except ProgramFailed as failure:
+            if failure.status == os.EX_CONFIG:
+                return str(failure).removeprefix("setpriv failed: ")
+        return None
+
     def failing_check(self) -> str | None:
         """Run the programs in `CHECKS` in alphabetical order, and describe the first failure."""
         files = sorted(CHECKS.iterdir()) if CHECKS.is_dir() else []

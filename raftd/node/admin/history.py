@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import tempfile
 import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, closing
+from pathlib import Path
 
 import trio
+from msgspec.structs import replace
 
 import raftd
 from raftd.errors import NoSuchState, Refused
@@ -21,6 +24,7 @@ from raftd.state_machine.replay import replay
 from raftd.storage.disk import SnapshotReader, StorageError
 
 THREADS = 3
+_RESCUE_DIRECTORY = "/var/tmp"  # noqa: S108 - only through tempfile
 
 
 class SavedState:
@@ -50,14 +54,20 @@ class History:
         self._in_thread = self._threads.in_thread
         self._applier = applier
         self._snapshots = snapshots
+        self._health = core.health
         self._replaying = trio.Lock()
 
     async def take(self) -> SnapshotInfo:
-        """Take a snapshot and return the newest. Raises Refused if there is none."""
+        """Take a snapshot and return the newest. Raises Refused if there is none.
+
+        If the data directory is gone, only describe the copy that `state` provides."""
         try:
             await self._snapshots.take()
         except SnapshotFailed as error:
-            raise Refused(f"cannot take a snapshot: {error}") from error
+            if not self._must_rescue:
+                raise Refused(f"cannot take a snapshot: {error}") from error
+            async with self.state(None) as saved:
+                return saved.info
         if not self.snapshots():
             raise Refused("no entry has been applied yet")
         return self.snapshots()[0]
@@ -87,7 +97,32 @@ class History:
         with trio.CancelScope(shield=True):
             await self._in_thread(reader.close)
 
+    @property
+    def _must_rescue(self) -> bool:
+        return self._health.data_lost and self._health.wrong_state is None
+
+    async def _rescued(self) -> SnapshotReader:
+        """Copy the current state without using the data directory. Raises Refused."""
+        try:
+            async with self._replaying:
+                reader = await self._in_thread(self._copy_state)
+        except (OSError, StorageError) as error:
+            raise Refused(f"cannot copy the state to {_RESCUE_DIRECTORY}: {error}") from error
+        copy = reader.metadata
+        if (metadata := self._snapshots.describe(copy.last_included_index)) is None:
+            await self._close(reader)
+            raise Refused("the node's state has just been replaced; try again")
+        reader.metadata = replace(metadata, size=copy.size, checksum=copy.checksum)
+        return reader
+
+    def _copy_state(self) -> SnapshotReader:
+        with tempfile.TemporaryDirectory(prefix="raftd-", dir=_RESCUE_DIRECTORY) as directory:
+            index = self._machine.snapshot(path := Path(directory, "state"))
+            return self._disk.open_file(path, SnapshotMetadata(index, 0, self._disk.initial))
+
     async def _newest(self) -> SnapshotReader:
+        if self._must_rescue:
+            return await self._rescued()
         file = self._disk.snapshot_file
         if file is None or await self._in_thread(self._machine.format_of, file) == FIRST_RELEASE:
             await self.take()

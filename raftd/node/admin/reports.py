@@ -90,11 +90,14 @@ class NodeReport(msgspec.Struct, frozen=True):
     """The results of a probe, if one was requested."""
     grace_ms: int = 0
     """For how much longer a grace period delays the expiry of sessions (raftd.node.sessions)."""
+    data_lost: bool = False
+    """Whether the node runs on data files that were deleted. 0.5.0 lacks this field."""
 
     @property
     def rank(self) -> int:
         """The effective leadership priority: 0 if the node is drained, backing off or unhealthy."""
-        return 0 if self.drained or self.failures or self.problem is not None else self.priority
+        is_unhealthy = self.problem is not None or self.data_lost
+        return 0 if self.drained or self.failures or is_unhealthy else self.priority
 
     def missing(self, match_index: int) -> int:
         """Return how many entries a member lacks if its log ends at `match_index`."""
@@ -154,7 +157,7 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     failures_tolerated: int
     """How many more voters may fail before the cluster stops; 0 if it accepts no writes."""
     must_not_stop: tuple[str, ...]
-    """The members without which there would be no quorum."""
+    """The members without which there would be no quorum, and those that have lost data."""
     members: tuple[MemberStatus, ...]
     joint: bool = False
     """Whether a change of voters is in progress, so that two majorities are needed."""

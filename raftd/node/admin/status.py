@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import msgspec
 import trio
 
@@ -74,7 +76,7 @@ class Status:
         if request.probe:
             return self._core.scheduler.in_task(self._answer_probe, request.probe)
         report = self.report()
-        if report.failures:  # a leader of 0.3.0 would otherwise return leadership by priority
+        if report.failures or report.data_lost:  # or an older leader would return leadership
             report = msgspec.structs.replace(report, priority=0)
         return Future.done(ReportResponse(msgspec.msgpack.encode(report)))
 
@@ -140,6 +142,7 @@ class Status:
             save_ms=int(self._health.expected_save_s * 1000),
             last_save_ms=int(self._health.last_save_s * 1000),
             grace_ms=int(self._voter.grace_left * 1000),
+            data_lost=self._health.data_lost,
         )
 
     def _now_ms(self) -> int:
@@ -165,7 +168,7 @@ class Status:
         state = self._state
         asked_ms, deadline = self._now_ms(), trio.current_time() + timeout
         self._write_test.start()
-        examined = self._core.scheduler.in_task(self._examination.vitals)
+        examined = self._core.scheduler.in_task(partial(self._examination.vitals, is_local=True))
         reports = await poll(self._peers, state.peers, timeout, vitals=True)
         vitals = await examined
         if self._core.raft.has_quorum() or any(each.has_quorum for each in reports.values()):
@@ -198,9 +201,10 @@ class Status:
         healthy = {each.name for each in members if each.reachable and each.problem is None}
         reason = self._why_not(leader, own, healthy)
         writable = reason is None
-        spare = _spare(configuration.voters, healthy)
+        lost = {name for name, each in reports.items() if each.data_lost}
+        spare = _spare(configuration.voters, healthy - lost)
         if configuration.is_joint:
-            spare = min(spare, _spare(configuration.outgoing_voters, healthy))
+            spare = min(spare, _spare(configuration.outgoing_voters, healthy - lost))
         return ClusterStatus(
             node=state.name,
             cluster_id=self._core.disk.identity.cluster_id.hex(),
@@ -216,7 +220,8 @@ class Status:
             must_not_stop=tuple(
                 each.name
                 for each in members
-                if writable and spare <= 0 and each.voter and each.name in healthy
+                if (writable and spare <= 0 and each.voter and each.name in healthy)
+                or each.name in lost
             ),
             members=_with_clocks(members, reports, own.time_ms),
             joint=configuration.is_joint,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from errno import ENOENT
 from functools import partial
 from pathlib import Path
 from typing import NoReturn
@@ -133,8 +134,8 @@ class Snapshots:
         except OSError as error:
             await self._in_thread(self._disk.remove_snapshot, path)
             raise SnapshotFailed(str(error)) from error
-        metadata = self._describe(index)
-        if metadata is None:
+        metadata = self.describe(index)
+        if metadata is None or index <= self._state.snapshot.last_included_index:
             await self._in_thread(self._disk.remove_snapshot, path)
             return
         state = self._state
@@ -156,9 +157,11 @@ class Snapshots:
             self._disk.first_index,
         )
 
-    def _describe(self, index: int) -> SnapshotMetadata | None:
+    def describe(self, index: int) -> SnapshotMetadata | None:
         """Return the metadata of a snapshot up to `index`, or None if it is of no use."""
         state = self._state
+        if index == state.snapshot.last_included_index > 0:
+            return state.snapshot
         if index <= state.snapshot.last_included_index:
             return None  # the leader has sent a newer one, so this term is no longer known
         term = state.log.term(index)
@@ -177,7 +180,12 @@ class Snapshots:
         if self._disk.snapshot.last_included_index != request.last_included_index:
             return None
         size = min(self._state.settings.snapshot_chunk_bytes, request.size - request.offset)
-        data = await self._in_thread(self._disk.read_snapshot, request.offset, size)
+        try:
+            data = await self._in_thread(self._disk.read_snapshot, request.offset, size)
+        except StorageFailed as error:
+            if error.errno != ENOENT:
+                raise
+            return None
         return msgspec.structs.replace(request, data=data)
 
     # ---- received from a leader

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable
-from errno import ECANCELED
+from errno import ECANCELED, ENOENT
 
 import msgspec
 import trio
@@ -85,12 +85,12 @@ class Upkeep:
                 await self._in_thread(self._machine.keep, state_hash.encode(context))
 
     async def _try(self, failed: str, work: Callable[..., Awaitable[None]], *args: object) -> bool:
-        """Run `work`, and return whether it succeeded. A temporary error, such as a full disk or
-        the node's shutdown, is logged with the prefix `failed`."""
+        """Run `work`, and return whether it succeeded. A temporary error, such as a full disk, a
+        deleted file or the node's shutdown, is logged with the prefix `failed`."""
         try:
             await work(*args)
         except OSError as error:
-            if error.errno not in (*TRANSIENT_ERRORS, ECANCELED):
+            if error.errno not in (*TRANSIENT_ERRORS, ECANCELED, ENOENT):
                 raise
             log.warning("%s: %s", failed, error)
             return False

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
 import trio
+from msgspec.structs import replace
 
 from raftd.config import shared
 from raftd.findings import CLUSTER, Finding, finding
@@ -74,6 +75,8 @@ class Examination:
         self._one_thread = trio.CapacityLimiter(1)
         self._check_done: trio.Event | None = None
         """Set when the running disk check completes. None while no check is running."""
+        self.rehearse: Callable[[bool], Awaitable[list[Finding]]] | None = None
+        """Returns the findings about the next start. Its argument is `is_local`."""
 
     @property
     def warning(self) -> str | None:
@@ -83,15 +86,19 @@ class Examination:
     def _warned(self) -> list[tuple[str, str]]:
         return [(code, cause) for ask in self._warnings for code, cause in ask().items() if cause]
 
-    async def vitals(self) -> Vitals:
+    async def vitals(self, *, is_local: bool = False) -> Vitals:
+        """Examine the node. If the status `is_local`, findings can block a reboot of this host."""
         if self._check_done is None:
             self._check_done = trio.Event()
             self._core.scheduler.in_task(self._check_disks, self._check_done)
-        with trio.move_on_after(DISK_TIMEOUT_S):
-            await self._check_done.wait()
+        done, deadline = self._check_done, trio.current_time() + DISK_TIMEOUT_S
+        rehearsed = [] if self.rehearse is None else await self.rehearse(is_local)
+        found = [each if is_local else replace(each, blocks_reboot=False) for each in rehearsed]
+        with trio.move_on_at(deadline):
+            await done.wait()
         peers, now = self._peers, trio.current_time()
         return Vitals(
-            (*self._problems(), *self._symptoms(), *self._from_disks, *self._from_backups),
+            (*self._problems(), *self._symptoms(), *self._from_disks, *self._from_backups, *found),
             {name: int((now - time) * 1000) for name, time in peers.heard.items()},
             {name: why for name in self._core.state.peers if (why := self._trouble_with(name))},
             {name: str(value) for name, value in shared.of_node(self._core.settings).items()},

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 
+from msgspec.structs import replace
+
 from raftd.findings import CLUSTER, Finding, finding, ordered
 from raftd.node.admin.reports import ClusterStatus, MemberStatus, NodeReport
 from raftd.node.diagnosis import links, units
@@ -82,7 +84,7 @@ class Diagnosis:
 
     def findings(self) -> tuple[Finding, ...]:
         found = [each for vitals in self._vitals.values() for each in vitals.findings]
-        found = units.merged(found)
+        found = self._with_blocked_links(units.merged(found))
         if _spread_ms(self._reports) <= _USABLE_CLOCK_ERROR_MS:
             found += [each for vitals in self._vitals.values() for each in vitals.by_clock]
         too_large = list(links.too_large(self._vitals))
@@ -98,6 +100,16 @@ class Diagnosis:
         implied = {("follower-behind", name) for name in stopped}
         implied |= {("disk-low", each.subject) for each in found if each.code == "disk-full"}
         return ordered(each for each in found if (each.code, each.subject) not in implied)
+
+    def _with_blocked_links(self, found: list[Finding]) -> list[Finding]:
+        """Let a blocked link block a reboot at both of its ends, as long as both respond."""
+        blocked = [
+            replace(each, blocks_reboot=each.blocks_reboot or each.subject == self._status.node)
+            for each in found
+            if each.code == "link-blocked" and each.subject in self._reports
+        ]
+        others = [each for each in found if each.code != "link-blocked"]
+        return others + sorted(blocked, key=lambda each: not each.blocks_reboot)
 
     def _quorum(self) -> Iterator[Finding]:
         status, reason = self._status, f"cannot write: {self._status.reason}"

@@ -33,7 +33,7 @@ _LONGEST = 1000
 def examine(name: str, now: float) -> list[Finding]:
     """Return the findings of the node `name`, if that node is a service of this host."""
     found: list[Finding] = []
-    if _invocation(f"raftd@{name}.service"):
+    if invocation(f"raftd@{name}.service"):
         with suppress(OSError):
             found.extend(_failed_agents(name, now))
             found.extend(_outdated(name))
@@ -69,7 +69,7 @@ def _failed_agents(name: str, now: float) -> Iterator[Finding]:
             crashes = status not in _REFUSALS and abs(now - file.stat().st_mtime) < _CRASH_S
         except FileNotFoundError:  # the agent has just been stopped
             continue
-        if _invocation(agent) and not crashes:
+        if invocation(agent) and not crashes:
             continue
         reason = text if text and status in _REFUSALS else f"exited with status {status}"
         unit = agent.removeprefix(_AGENT).removesuffix(".service")
@@ -87,7 +87,7 @@ def _enabled_agents() -> set[str]:
 
 def _outdated(name: str) -> Iterator[Finding]:
     links = sorted(ROOT.glob("run/raftd-outdated/*.service"))
-    units = [link.name for link in links if str(link.readlink()) == _invocation(link.name)]
+    units = [link.name for link in links if str(link.readlink()) == invocation(link.name)]
     if not units:
         return
     cause = f"outdated libraries are still in use by {', '.join(units)}"
@@ -100,7 +100,7 @@ def _outdated(name: str) -> Iterator[Finding]:
     yield finding("restart-pending", name, cause, " && ".join([*steps, "raftctl undrain"]), name)
 
 
-def _invocation(unit: str) -> str:
+def invocation(unit: str) -> str:
     """Return the ID of a unit's current run, or an empty string if the unit does not run."""
     with suppress(OSError):
         return str((ROOT / "run/systemd/units" / f"invocation:{unit}").readlink())

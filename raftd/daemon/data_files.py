@@ -1,0 +1,92 @@
+"""`findings`: reports the data files that a running node has lost, or could not open again.
+
+Call it in a thread. It opens neither the log nor the state.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from shlex import quote
+
+from raftd.config import credentials
+from raftd.config.config import Config
+from raftd.daemon import next_start
+from raftd.findings import Finding, finding
+from raftd.node.keys.keyring import KeyStore
+from raftd.state_machine import errors
+from raftd.state_machine.sqlite import SqliteState
+from raftd.storage import document, losses
+from raftd.storage.disk import Disk, StorageFailed
+from raftd.storage.files import REAL_FILES
+
+_AUTHORITY = "port-authority"
+"""The file of raftd.http.own_certificate, which only a node with an etcd port imports."""
+_FILES = ("lock", "node-id", "peers", "standing", "keys", "hard-state")
+_DIRECTORIES = ("", "wal", "snapshots", "state", "sessions")
+_RUNBOOK = 'follow "Data files were deleted" in troubleshooting/runbooks.md in raftd\'s manual'
+
+
+def findings(config: Config, disk: Disk, state: SqliteState, keys: KeyStore) -> Iterator[Finding]:
+    """Raises OSError or StorageError if the result is unknown."""
+    name, authority = config.name, disk.path / _AUTHORITY
+    has_authority = config.etcd.is_encrypted and not config.etcd.cert_file
+    denied = next(_inaccessible(disk, [authority] if has_authority else []), None)
+    lost: list[str] = []
+    try:
+        lost.extend(disk.losses())
+        if keys.keyring.roster is not None:
+            lost.extend(losses.of_document(keys.path, lambda: KeyStore(disk.path).load().roster))
+    except (OSError, StorageFailed):
+        if denied is None:
+            raise
+    if lost:
+        more = f", and {len(lost) - 1} more" if lost[1:] else ""
+        cause = (
+            f"the running node has lost data files ({lost[0]}{more}). Do not stop the node, because"
+            f" it may have the last copy. Save a backup, and then {_RUNBOOK}"
+        )
+        yield finding("data-deleted", name, cause, "raftctl snapshot save ~/raftd-rescue", name)
+    elif denied is not None:
+        yield _denied(name, disk.path, denied)
+    elif (file := state.lost_file()) is not None:
+        cause = f"{file} was deleted or replaced. The log is intact, so a restart rebuilds the file"
+        yield finding("data-deleted", name, cause, f"systemctl restart raftd@{name}", name)
+    elif has_authority and authority.exists():
+        for why in losses.of_document(
+            authority, lambda: document.read(REAL_FILES, authority, _AUTHORITY, dict)
+        ):
+            advice = "Delete it, restart the node, and give the clients `raftctl clients ca` again"
+            yield next_start.fails(name, f"{why}. {advice}", f"rm {quote(str(authority))}")
+
+
+def _inaccessible(disk: Disk, more: list[Path]) -> Iterator[Path]:
+    """Yield the existing paths that a start would have to use, but could not."""
+    top, both = disk.path, os.R_OK | os.W_OK
+    files = [*(top / each for each in _FILES), *more]
+    files += [top / "wal" / each.file for each in disk.segments()]
+    if (snapshot := disk.snapshot_file) is not None:
+        files += [snapshot, snapshot.with_suffix(".meta")]
+    for paths, mode in (
+        (reversed(top.parents), os.X_OK),
+        ([top / each for each in _DIRECTORIES], both | os.X_OK),
+        ([*files, *errors.files(top / "state/kv.db")], both),
+    ):
+        for path in paths:  # The node may create or delete a file between these tests.
+            if path.exists() and not os.access(path, mode) and path.exists():
+                yield path
+    yield from filter(Path.is_symlink, files)
+
+
+def _denied(name: str, top: Path, path: Path) -> Finding:
+    user, shown = credentials.node_user(), quote(str(top))
+    why = f"the user {user} cannot read and write {path}"
+    command = f"chown -R {quote(user)}: {shown} && chmod -R u+rwX {shown}"
+    if path in top.parents:
+        why, command = f"the user {user} cannot enter {path}", f"chmod a+x {quote(str(path))}"
+    elif path.is_symlink() and not path.is_dir():
+        why, command = f"{path} is a symbolic link; put the file itself there", f"ls -lR {shown}"
+    # At each start, systemd corrects the owner and mode of this one directory.
+    is_corrected = str(path) == os.environ.get("STATE_DIRECTORY")
+    return (next_start.unknown if is_corrected else next_start.fails)(name, why, command)

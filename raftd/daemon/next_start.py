@@ -1,0 +1,172 @@
+"""`NextStart.findings` rehearses a running node's next start with the loaders of a real start.
+
+It runs in the node's own process, and therefore with the node's user and sandbox. Call it in a
+thread. It must never open the state's files, because closing one would release SQLite's locks.
+"""
+
+from __future__ import annotations
+
+import errno
+import ssl
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from shlex import quote
+
+from raftd.config import config as configuration
+from raftd.config import credentials, port_tls
+from raftd.config.config import Config, ConfigError
+from raftd.config.credentials import Credentials, CredentialsError
+from raftd.daemon import own_keys
+from raftd.findings import Finding, finding
+from raftd.node.keys.keyring import KeyStore
+from raftd.open_files import OUT_OF_FILES
+from raftd.raft.configuration import Configuration
+from raftd.transport import listening
+from raftd.transport.errors import CannotListen
+from raftd.varlink import socket_file
+from raftd.wire import address
+
+_FAILURES = ConfigError, CredentialsError, CannotListen, socket_file.SocketError
+_TRANSIENT = {*OUT_OF_FILES, errno.ENOMEM}
+_CERTIFICATES_S = 600
+"""Loading certificates is slow, so unchanged files are loaded again only this often."""
+
+
+class Uncertain(Exception):
+    """The node would start, but might not rejoin its cluster."""
+
+
+class NextStart:
+    """`running` is the configuration in use, and `initial` has the cluster's first members."""
+
+    def __init__(self, running: Config, initial: Configuration) -> None:
+        self._running = running
+        self._initial = initial
+        self._verified: object = None
+        """Identifies the certificate files that last passed."""
+
+    def findings(
+        self, members: Configuration, keys: KeyStore, in_use: Credentials | None
+    ) -> Iterator[Finding]:
+        """Yield the first obstacle, if any. Raises an exception if the result is unknown."""
+        name, source = self._running.name, self._running.source
+        command = f"editor {quote(str(source))}"
+        try:
+            config = configuration.load(source)
+            self._check_places(config)
+            require_address(config, members)
+            self._check_certificates(own_keys.effective(config, keys), in_use)
+            self._check_addresses(config, members)
+        except (*_FAILURES, PermissionError) as error:
+            if _errno(error) in _TRANSIENT:
+                raise
+            if isinstance(error, CredentialsError | PermissionError):
+                check = f"raftd check-config {quote(str(source))}"
+                command = f"runuser -u {quote(credentials.node_user())} -- {check}"
+            yield fails(name, "; ".join(str(error).splitlines()), command)
+        except Uncertain as error:
+            yield unknown(name, str(error), command)
+
+    def _check_places(self, config: Config) -> None:
+        running = self._running
+        if config.name != running.name:
+            raise ConfigError([f"{config.source}: name: the data belongs to {running.name}"])
+        new, old = config.data_dir, running.data_dir
+        if new != old and not (new.exists() and new.samefile(old)):
+            advice = "undo the change, or stop the node and move the data"
+            raise ConfigError([f"{config.source}: data_dir: the data is in {old}; {advice}"])
+        if (config.socket, config.socket_group) != (running.socket, running.socket_group):
+            socket_file.check(config.socket, config.socket_group)
+
+    def _check_certificates(self, config: Config, in_use: Credentials | None) -> None:
+        tls, port = config.tls, config.etcd
+        paths = [port.ca_file, port.cert_file, port.key_file] if port.is_encrypted else []
+        paths += [tls.ca_file, tls.cert_file, tls.key_file, tls.crl_file] if tls else []
+        stamps = [*map(_stamp, filter(None, paths))], time.time() // _CERTIFICATES_S
+        if (current := (config, in_use, stamps)) == self._verified:
+            return
+        port_tls.read(port, config.peers_ca)
+        own = credentials.load(tls, config.name) if tls else None
+        if own is not None and in_use is not None:
+            if own.untimely:
+                advice = "renew it, or correct the host's clock"
+                raise CredentialsError(f"{own.file}: {own.untimely}; {advice}")
+            _check_trust(own, in_use)
+        self._verified = current
+
+    def _check_addresses(self, config: Config, members: Configuration) -> None:
+        """Test the addresses that have changed since the start."""
+        running, before = self._running, _listeners(self._running)
+        for each in _listeners(config) - before:
+            try:
+                if not each.is_name:
+                    listening.bind(each)[0].close()
+            except CannotListen as error:
+                if _errno(error) == errno.EADDRNOTAVAIL:  # the node would wait for the address
+                    raise Uncertain(f"{config.source}: {error}") from None
+                if all(each.port != own.port for own in before):
+                    raise
+        # The other members' addresses in the file apply only until the first membership change.
+        changes = [(config.name, config.listen, running.listen)]
+        if members == self._initial:
+            changes += [(n, url, running.members.get(n, "")) for n, url in config.members.items()]
+        for name, new, old in changes if len(members.members) > 1 else ():
+            if new not in {old, known := members.addresses.get(name, new)}:
+                raise Uncertain(
+                    f"{config.source} now has {new} for {name}, but the cluster knows {name} at"
+                    f" {known}. Undo the change, or apply it with `raftctl restart`"
+                )
+
+
+def require_address(config: Config, members: Configuration) -> None:
+    """Raise ConfigError if this node has no address although there are other members. The file may
+    date from when the node was the only member."""
+    if config.listen or not set(members.members) - {config.name}:
+        return
+    own = members.addresses.get(config.name, "")
+    problem = (
+        f"{config.source}: members: {config.name} needs an address, because the cluster has other"
+        f' members; set {config.name} = "{own}"'
+    )
+    raise ConfigError([problem])
+
+
+def fails(name: str, why: str, command: str) -> Finding:
+    cause = f"the node would not come back after a restart: {why[:1000]}"
+    return finding("next-start-fails", name, cause, command, name)
+
+
+def unknown(name: str, why: str, command: str) -> Finding:
+    cause = f"the node might not come back after a restart: {why[:1000]}"
+    return finding("next-start-unknown", name, cause, command, name)
+
+
+def _check_trust(new: Credentials, in_use: Credentials) -> None:
+    """The credentials in use stand in for those of the peers, which are known to accept them."""
+    server = credentials.context_of(ssl.PROTOCOL_TLS_SERVER, new)
+    client = credentials.context_of(ssl.PROTOCOL_TLS_CLIENT, in_use)
+    try:
+        credentials.handshake(server, client, new.name)
+    except ssl.SSLError:
+        raise Uncertain(
+            f"{new.file} and its CA do not work with the certificates in use. Restore the files,"
+            " or run `raftctl reload` if the other members accept the new ones"
+        ) from None
+
+
+def _listeners(config: Config) -> set[address.Address]:
+    peers = [address.parse(config.listen)] if config.listen else []
+    return {each for each in (*peers, *config.etcd.listen, *config.metrics.listen) if not each.path}
+
+
+def _stamp(path: Path) -> object:
+    try:
+        found = path.stat()
+    except OSError as error:
+        return error.errno
+    return found.st_ino, found.st_ctime_ns, found.st_size, found.st_mode
+
+
+def _errno(error: BaseException) -> int | None:
+    return getattr(error.__cause__, "errno", None)
