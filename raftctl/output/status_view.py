@@ -118,7 +118,13 @@ def _safe_to_stop(status: Status) -> Cell:
         return Cell("any one node")
     others = [member["name"] for member in status["members"] if member["name"] not in needed]
     free = f"only {' or '.join(others)}" if others else "no node"
-    return Cell(f"{free}: a quorum needs {', '.join(needed)}", "strong")
+    lost = [each["subject"] for each in findings.of(status) if each["code"] == "data-deleted"]
+    why = (
+        f"data files were deleted on {', '.join(lost)}"
+        if lost
+        else f"a quorum needs {', '.join(needed)}"
+    )
+    return Cell(f"{free}: {why}", "strong")
 
 
 def _members(status: Status, width: int, paint: Paint) -> list[str]:

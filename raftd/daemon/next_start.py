@@ -73,7 +73,7 @@ class NextStart:
         if config.name != running.name:
             raise ConfigError([f"{config.source}: name: the data belongs to {running.name}"])
         new, old = config.data_dir, running.data_dir
-        if new != old and not (new.exists() and new.samefile(old)):
+        if new != old and not (new.exists() and old.exists() and new.samefile(old)):
             advice = "undo the change, or stop the node and move the data"
             raise ConfigError([f"{config.source}: data_dir: the data is in {old}; {advice}"])
         if (config.socket, config.socket_group) != (running.socket, running.socket_group):

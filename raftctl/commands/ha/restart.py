@@ -36,9 +36,11 @@ def restart(session: CommandSession, wait: int | None) -> None:
     at the same time. It then restarts raftd@NODE, and waits until the node has caught up. Elected
     services keep running.
 
-    The exit status is 6 if the node was not restarted. This happens if the cluster would lose its
-    quorum, if a service on this host has a very short ttl on a lease from before the upgrade to
-    0.4, or if --wait times out. The exit status is 1 if the node is not healthy after the restart.
+    The exit status is 6 if the node was not restarted. This happens if the node would not come
+    back, for example because its configuration is invalid. It also happens if the cluster would
+    lose its quorum, if a service on this host has a very short ttl on a lease from before the
+    upgrade to 0.4, or if --wait times out. The exit status is 1 if the node is not healthy after
+    the restart.
     """
     if os.geteuid() != 0:
         message = "not permitted: only root can restart a node; use sudo"

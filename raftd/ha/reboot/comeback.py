@@ -21,9 +21,10 @@ def check(status: Status, host: RebootHost, *, reboots: bool) -> None:
     """Raise Failure for a definite obstacle, even if its finding is muted."""
     for each in findings.of(status):
         if each["blocks_reboot"] and each["code"] in (_OF_A_REBOOT if reboots else _OF_A_RESTART):
-            refuse(f"{findings.message(each)}. On {each['host']}, run: {each['command']}")
+            advice = f"On {each['host']}, run: {each['command']}"
+            refuse(f"refused: {findings.message(each)}. {advice}")
     # After an upgrade, the running node cannot tell what the installed version accepts.
     own = turns.member(status, name := status["node"])
     is_outdated = own is not None and own.get("version") != raftd.__version__
     if is_outdated and (why := host.start_obstacle(name, at_boot=reboots)):
-        refuse(f"{name} would not come back: {why}")
+        refuse(f"refused: {name} would not come back: {why}")

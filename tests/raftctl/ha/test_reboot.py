@@ -117,6 +117,9 @@ class Cluster(RebootHost):
     def is_timer_enabled(self) -> bool:
         return self.enabled
 
+    def start_obstacle(self, node, *, at_boot):
+        return None
+
     def failing_check(self) -> str | None:
         self.done.append("check")
         return self.check

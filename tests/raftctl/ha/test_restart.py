@@ -10,6 +10,7 @@ import pytest
 from raftctl.commands.ha import restart
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.margins import Margins
+from raftd.ha.cluster import findings
 from raftd.ha.local import files
 from raftd.ha.local.files import Files, SavedLease
 from tests.raftctl.ha.test_reboot import Cluster
@@ -88,3 +89,18 @@ def test_a_restart_does_not_cost_a_service_its_lock(
 def test_only_root_can_restart_a_node(cluster, raftctl, monkeypatch):
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
     assert (raftctl("restart").code, cluster.done) == (7, [])
+
+
+def test_only_a_definite_obstacle_on_this_host_prevents_a_restart(cluster, raftctl):
+    for code, is_here, status in (
+        ("next-start-fails", True, 6),
+        ("data-deleted", True, 6),
+        ("link-blocked", True, 6),
+        ("next-start-fails", False, 0),
+        ("next-start-unknown", False, 0),
+        ("unit-not-enabled", True, 0),
+    ):
+        found = findings.make(code, "warning", "node1", "the cause", "the command", "node1")
+        cluster.status["findings"] = [found | {"blocks_reboot": is_here, "muted": True}]
+        cluster.done.clear()
+        assert (raftctl("restart").code, bool(cluster.done)) == (status, not status), code

@@ -39,3 +39,27 @@ def test_an_invalid_file_never_changes_the_settings(tmp_path, monkeypatch):
     files.retire()
     with pytest.raises(Failure, match="intervall"):
         valid_settings.choose(queue, files, str)
+
+
+def test_the_last_valid_settings_survive_a_reboot_until_their_file_is_deleted(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr(settings, "DIRECTORY", str(tmp_path))
+    (run := tmp_path / "run/raftd-elect").mkdir(parents=True)
+    queue = SimpleNamespace(unit="app.service", try_session=try_session)
+    files, file, rng = Files(queue.unit, str(tmp_path)), tmp_path / "app.toml", random.Random(1)
+    for content in [None, *rng.choices([None, *VALID, *INVALID], k=60), INVALID[0]]:
+        file.unlink(missing_ok=True)
+        if content is not None:
+            file.touch(0o600)
+            file.write_bytes(content)
+        if content not in INVALID:
+            expected = settings.load(queue.unit)
+        valid_settings.persist(queue.unit, files)
+        (run / "app.service.settings").unlink(missing_ok=True)  # a reboot
+        assert valid_settings.choose(queue, files, str) == expected
+        valid_settings.persist(queue.unit, files)
+    (run / "app.service.settings").unlink()
+    (tmp_path / "etc/raftd/elected/app.service.settings").chmod(0o666)
+    with pytest.raises(Failure, match="intervall"):
+        valid_settings.choose(queue, files, str)
