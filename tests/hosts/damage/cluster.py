@@ -68,16 +68,20 @@ class Cluster:
         if has_ca:
             authority.issue("server")
             self.hosts.distribute_certificates()
-            first.sh("mv /etc/raftd/tls/ca.key /etc/raftd/tls/ca.issued /root")
-        self.hosts.form_cluster("--tls" if has_ca else "--tokens")
+            first.sh("cd /etc/raftd/tls; mv ca.key ca.issued node[23].* /root")
+            self._on_all(_start_with_ca)
+        else:
+            self._on_all(_configure)
+            first.sh("systemctl start raftd@node1")  # A trial node keeps its settings.
+            self.hosts.form_cluster("--tokens")
         self.wait_for_ok("after the cluster was created")
-        self._on_all(lambda host: _configure(host, has_ca=has_ca))
         first.until(f"raftctl clients add app {'' if has_ca else '/shared/app.pem'} --read app/")
         for number, (key, value) in enumerate(_KEYS.items()):
             first.run("raftctl", "--timeout=30", "kv", "put", key, "-", text=value)
             if number == len(_KEYS) // 2:
                 self._on_all(lambda host: host.until("raftctl snapshot take"))
         for host in self.hosts.values():
+            host.until("test $(ls /var/lib/raftd/*/wal/*.seg | wc -l) -ge 3")
             host.sh(
                 f"raftctl --timeout=30 units add {SERVICE} --address {_ADDRESS}/24"
                 f" --ttl {_TTL_S}s --check 'http://127.0.0.1/?check'"
@@ -144,17 +148,19 @@ class Cluster:
         self.wait_for_ok(f"after the switchover to {node}")
 
 
-def _configure(host: Machine, *, has_ca: bool) -> None:
-    settings = _SETTINGS.format(ADDRESSES[host.name])
-    if has_ca:
-        settings += _ETCD_FILES
-        host.sh(
-            "install -D -m 644 -t /etc/raftd/etcd /shared/ca.pem /shared/server.pem;"
-            " install -o raftd -m 400 /shared/server.key /etc/raftd/etcd"
-        )
+def _configure(host: Machine, more: str = "") -> None:
+    """Add the settings before the node's first start, which fixes the first segment's size."""
+    settings = _SETTINGS.format(ADDRESSES[host.name]) + more
     host.run("tee", "--append", f"/etc/raftd/{host.name}.toml", text=settings)
     host.write("/var/www/html/index.html", f"{host.name}\n")
-    host.run("systemctl", "restart", f"raftd@{host.name}")
+
+
+def _start_with_ca(host: Machine) -> None:
+    host.run("raftd", "init", "--tls", *map("=".join, ADDRESSES.items()))
+    host.sh("install -D -m 644 -t /etc/raftd/etcd /shared/ca.pem /shared/server.pem")
+    host.sh("install -o raftd -m 400 /shared/server.key /etc/raftd/etcd")
+    _configure(host, _ETCD_FILES)
+    host.run("systemctl", "enable", "--now", f"raftd@{host.name}")
 
 
 def _check_node(host: Machine, client: Machine) -> None:
