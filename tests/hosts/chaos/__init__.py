@@ -12,5 +12,6 @@ watchdog     a stand-in device that cuts a host's power
 properties   what must hold, given what was done
 failover     the properties that only a real failover can check
 explanations one fault at a time, and what `raftctl explain` must report about it
+false_alarms which faults can explain a finding about the setup
 lab          the hosts, with the observer and the properties at work
 """

@@ -79,7 +79,7 @@ def start_agents(lab: Lab) -> None:
     def start_some(node: str) -> None:
         """Each host begins with a third of the sets."""
         if first := keeper + agents[nodes.index(node) :: 3]:
-            lab.type(node, f"systemctl start {' '.join(first)}")
+            lab.type(node, f"systemctl enable --now {' '.join(first)}")
 
     def enable_all(node: str) -> None:
         lab.type(node, f"systemctl enable --now {' '.join(keeper + agents)}")

@@ -15,11 +15,13 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from typing import Any
 
+from tests.hosts.chaos.false_alarms import FalseAlarms, is_intended
 from tests.hosts.chaos.network import ClientNetwork
 from tests.hosts.chaos.observer import Observer
 from tests.hosts.chaos.properties import RECOVERY_S, SILENCE_S, Places, Situation, Violation
 from tests.hosts.chaos.shapes import Shape
 from tests.hosts.chaos.watchdog import TIMEOUT_S, Watchdog
+from tests.hosts.package.findings import findings_of
 from tests.hosts.package.hosts import Hosts
 from tests.hosts.package.long_run import say
 
@@ -62,6 +64,7 @@ class Lab:
         """The package that each host has installed."""
         self.tolerated = set(LINGERING)
         """The codes of the findings with which a status still counts as OK."""
+        self._alarms = FalseAlarms()
         self._watchdogs = {node: Watchdog(host) for node, host in hosts.items()}
         self._power = threading.RLock()
         self._reset_allowed = dict.fromkeys(hosts, -math.inf)
@@ -79,6 +82,7 @@ class Lab:
     def observed(self) -> Iterator[None]:
         work = [(self._check_holders_and_answers, LOOK_S), (self._check_status, STATUS_S)]
         work.append((self.clients.connect_booted_hosts, LOOK_S))
+        work.append((self._check_alarms, 3 * STATUS_S))
         work += [(partial(self.observer.ask, each), ASK_S) for each in self.shapes]
         if any(each.is_fenced for each in self.shapes):
             work.append((self._check_watchdogs, LOOK_S))
@@ -213,6 +217,7 @@ class Lab:
         situation = self.situation
         self.observer.look()
         now = time.monotonic()
+        self._alarms.record_faults(situation, now)
         for shape in self.shapes:
             parts = self.observer.parts[shape.name]
             if situation.are_two_holders(shape, parts):
@@ -275,6 +280,12 @@ class Lab:
         for shape in silent:
             self._reported[shape.name] = time.monotonic()
 
+    def _check_alarms(self) -> None:
+        for node, host in self.hosts.items():
+            if node not in self.situation.troubled | self.situation.off:
+                with suppress(subprocess.TimeoutExpired):  # A trouble has begun meanwhile.
+                    self._alarms.check(node, findings_of(host), time.monotonic())
+
     def findings(self, node: str) -> list[dict[str, Any]]:
         """Empty if the host says OK. A LINGERING finding would hide each wrong OK meanwhile."""
         if node in self.situation.troubled:
@@ -284,7 +295,6 @@ class Lab:
         if check.returncode == 0:
             return []
         if check.returncode == 1:
-            with suppress(ValueError, KeyError):
-                status = json.loads(host.run("raftctl", "status", "-ojson", check=False).stdout)
-                return [each for each in status["findings"] if each["code"] not in self.tolerated]
+            found = [each for each in findings_of(host) if not is_intended(each)]
+            return [each for each in found if each["code"] not in self.tolerated]
         return [{"code": "no-status", "cause": check.stdout + check.stderr}]

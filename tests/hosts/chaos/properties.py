@@ -18,6 +18,7 @@
    disappears, unless its check fails. Only memory pressure gives a check a reason to fail.
 9. Truthful: after a single fault, `raftctl explain` reports the host and the cause of that fault,
    and the outage that the client saw (explanations.py).
+10. No finding about the setup appears without a matching fault (false_alarms.py).
 
 For 2 and 3, a service that is frozen, or that a trouble may block, counts only if it has a check.
 """

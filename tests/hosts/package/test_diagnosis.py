@@ -131,10 +131,10 @@ def wiped_node(hosts, leader, other):
 
 
 def broken_nginx(hosts, leader, other):
-    leader.sh("systemctl start raftd-elect@nginx")
+    leader.sh("systemctl enable --now raftd-elect@nginx")
     leader.until("raftctl units | grep -w runs")
     says(leader, "doctor", "service-no-standby nginx.service .blocks")
-    other.sh("systemctl start raftd-elect@nginx")
+    other.sh("systemctl enable --now raftd-elect@nginx")
     recovers(hosts)
     for host in (other, leader):
         host.write("/etc/nginx/conf.d/bad.conf", "oops;\n")

@@ -11,6 +11,7 @@ from tests.compatibility.upgrade.agents import inherited_eligibility
 from tests.compatibility.upgrade.history import FIFTH, PREVIOUS
 from tests.hosts.package import debian
 from tests.hosts.package.elected import ELECT
+from tests.hosts.package.findings import no_false_alarms
 from tests.hosts.package.test_earlier_agents import ONLY_THE_FIRST_IS_SHORT
 from tests.support.waiting import EXPIRY_PATIENCE_S, wait_until
 
@@ -37,6 +38,12 @@ grace = 0.1
 failures = 1
 successes = 1000
 """
+
+
+@pytest.fixture(autouse=True)
+def _without_false_alarms(old_hosts):
+    with no_false_alarms(old_hosts):
+        yield
 
 
 def elect(hosts, address_ttl):

@@ -9,6 +9,7 @@ from collections.abc import Set as AbstractSet
 from concurrent.futures import ThreadPoolExecutor
 from typing import Self
 
+from tests.hosts.package.findings import no_false_alarms
 from tests.hosts.package.hosts import Hosts
 from tests.hosts.package.machine import DEADLINE_S, Failed, Machine
 from tests.support.waiting import wait_until
@@ -91,7 +92,7 @@ class Writer(threading.Thread):
 def test_hosts_reboot_one_after_the_other_while_the_cluster_works(three_hosts: Hosts) -> None:
     with ThreadPoolExecutor() as pool:
         list(pool.map(prepare, three_hosts.values()))
-    with Writer(three_hosts) as writer:
+    with no_false_alarms(three_hosts), Writer(three_hosts) as writer:
         waiting = set(three_hosts)
         while waiting:
             node = next_to_reboot(three_hosts, waiting)

@@ -220,6 +220,8 @@ def test_wrappers_triggers_init_scripts_templates_and_linked_units(servers):
             assert not units(host, f"add {words}")["changed"]
     assert first.sh(f"systemctl show -P InvocationID {running}") == started
     assert "active" not in second.sh(f"systemctl is-active {running} || true").split()
+    first.until("raftctl doctor | grep 'service-local-data postgresql'")
+    first.sh("raftctl mute service-local-data postgresql.service")
     first.until("raftctl status --check")
     second.write(f"{UNITS}/user.service", f"[Unit]\nWants=linked.service\n{APP}")
     units(second, "add user")
