@@ -12,9 +12,8 @@ import pytest
 from tests.hosts.package import debian
 from tests.hosts.package.hosts import Hosts
 from tests.hosts.package.test_automation import ONLY_THE_FIRST_IS_SHORT
-from tests.hosts.package.test_units_add import servers, units, with_tools
-
-__all__ = ["servers", "with_tools"]
+from tests.hosts.package.test_containers import follow_recipe, tree_with_engines
+from tests.hosts.package.test_units_add import UNITS, units
 
 IPV4, IPV6 = "192.0.2.10", "2001:db8::10"
 DATA = {
@@ -23,6 +22,11 @@ DATA = {
     "nginx": [],
     "haproxy": [],
 }
+DATABASE = """[Service]
+DynamicUser=yes
+StateDirectory=db
+ExecStart=sh -c 'exec 3<>/var/lib/db/rows; echo row >&3; exec sleep infinity'
+"""
 OK = "raftctl status --check"
 QUIET_S = 50
 """Longer than a fault needs to be reported."""
@@ -38,7 +42,7 @@ def drop(host, *matches, family="inet"):
 
 def elect_addresses(hosts):
     for node, host in hosts.items():
-        host.sh(f"ip address add 2001:db8::{node[-1]}/64 dev host0 nodad")
+        host.in_network(*f"ip address add 2001:db8::{node[-1]}/64 dev host0 nodad".split())
         units(host, f"add {IPV4}/24 {IPV6}/64 --name web --ttl 8s")
 
 
@@ -57,18 +61,21 @@ def no_alarm(host):
 
 @needs_nft
 @pytest.mark.parametrize("system", ONLY_THE_FIRST_IS_SHORT, indirect=True)
-def test_a_local_database_and_filtered_addresses_are_reported(servers):
-    first, second, third = servers.values()
+def test_a_local_database_and_filtered_addresses_are_reported(three_hosts):
+    first, second, third = three_hosts.values()
     drop(first, f"arp daddr ip {IPV4}", family="arp")
     drop(first, f"ip daddr {IPV4}", f"ip6 daddr {IPV6}")
-    elect_addresses(servers)
-    first.until("pg_isready")
-    assert "/var/lib/postgresql/" in first.sh("raftctl units add postgresql")
+    elect_addresses(three_hosts)
+    for host in (first, second):
+        host.write(f"{UNITS}/db.service", DATABASE)
+    first.sh("systemctl start db")
+    first.until("test -s /var/lib/db/rows")
+    assert "/var/lib/private/db " in first.sh("raftctl units add db")
     assert "service-local-data" not in third.sh("raftctl doctor || true"), "it has no standby"
-    assert "/var/lib/postgresql/" in second.sh("raftctl units add postgresql")
-    third.until("raftctl doctor | grep '/var/lib/postgresql/.* on node1'")
+    assert "/var/lib/private/db " in second.sh("raftctl units add db")
+    third.until("raftctl doctor | grep '/var/lib/private/db on node1'")
     for host in (second, first):
-        units(host, "remove postgresql")
+        units(host, "remove db")
     wait_for_both(third)
     units(third, "move web.target node2")
     assert "address-unreachable" not in third.sh("raftctl doctor || true")
@@ -77,15 +84,15 @@ def test_a_local_database_and_filtered_addresses_are_reported(servers):
 
 @needs_nft
 @pytest.mark.long
-def test_a_filter_is_reported_only_if_no_probe_reaches_the_address(servers):
-    first, _, third = servers.values()
+def test_a_filter_is_reported_only_if_no_probe_reaches_the_address(three_hosts):
+    first, _, third = three_hosts.values()
     listen = "import socket as s; s.create_server(('', 80), family=10, dualstack_ipv6=1).accept()"
     first.run("systemd-run", "-u", "server", "python3", "-c", listen)
     pings = ("icmp type echo-request", "icmpv6 type echo-request")
     addresses = (f"ip daddr {IPV4}", f"ip6 daddr {IPV6}")
     with no_alarm(third):
         drop(first, *map(" ".join, zip(addresses, pings, strict=True)))
-        elect_addresses(servers)
+        elect_addresses(three_hosts)
         time.sleep(QUIET_S)
         assert first.show("server", "ActiveState") == "active", "it has seen no connection"
         drop(first, *pings, "tcp dport 80")
@@ -100,13 +107,15 @@ def test_a_filter_is_reported_only_if_no_probe_reaches_the_address(servers):
 
 
 @pytest.mark.long
-def test_moves_maintenance_and_other_networks_cause_no_alarm(servers):
-    first, _, third = servers.values()
+def test_moves_maintenance_and_other_networks_cause_no_alarm(three_hosts):
+    first, _, third = three_hosts.values()
     with no_alarm(third):
-        elect_addresses(servers)
-        for node, host in servers.items():
-            host.sh(
-                f"ip address add 10.0.{node[-1]}.1/24 dev host0; ip route add default dev host0"
+        elect_addresses(three_hosts)
+        for node, host in three_hosts.items():
+            host.in_network(
+                "sh",
+                "-ec",
+                f"ip address add 10.0.{node[-1]}.1/24 dev host0; ip route add default dev host0",
             )
             units(host, "add 10.0.1.10/24/host0 --ttl 8s")
         for turn in range(1, 13):
@@ -122,7 +131,7 @@ def test_moves_maintenance_and_other_networks_cause_no_alarm(servers):
 
 @pytest.mark.long
 def test_only_the_databases_among_debians_services_have_local_data(system, shared, tmp_path):
-    packages = ("mariadb-server", "redis-server", "nginx-light", "haproxy")
+    packages = ("postgresql", "mariadb-server", "redis-server", "nginx-light", "haproxy")
     tree = debian.system(system.name.partition("-")[0], *packages)
     with (
         debian.installed(tree, shared / "raftd.deb") as copy,
@@ -130,7 +139,8 @@ def test_only_the_databases_among_debians_services_have_local_data(system, share
     ):
         hosts.form_cluster("--trust-network")
         first, second, third = hosts.values()
-        for unit, paths in DATA.items():
+        postgresql = [first.sh("echo /var/lib/postgresql/*/main")]
+        for unit, paths in (DATA | {"postgresql": postgresql}).items():
             third.sh(f"systemctl start {unit}")
             assert units(third, f"add {unit} --dry-run")["local_data"] == paths
             for host in (first, second):
@@ -138,4 +148,25 @@ def test_only_the_databases_among_debians_services_have_local_data(system, share
                 assert units(host, f"add {unit}")["local_data"] == paths
         findings = json.loads(third.sh("raftctl -o json status || true"))["findings"]
         subjects = {each["subject"] for each in findings if each["code"] == "service-local-data"}
-        assert subjects == {"mariadb.service", "redis-server.service"}
+        assert subjects == {"mariadb.service", "postgresql.service", "redis-server.service"}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("heading", ["Docker", "Docker Compose", "Podman"])
+def test_a_container_has_local_data_only_in_a_volume(system, shared, tmp_path, heading):
+    with (
+        debian.installed(tree_with_engines(system), shared / "raftd.deb") as tree,
+        Hosts.boot(tree, shared, tmp_path) as hosts,
+    ):
+        hosts.form_cluster("--trust-network")
+        follow_recipe(hosts, heading)
+        first, unit = hosts["node1"], "shop" if "Compose" in heading else "web"
+        assert units(first, f"add {unit}")["local_data"] == []
+        first.until(OK)
+        if unit == "web":
+            script = "exec 3<>/data/rows 4<>/rows; echo >&3; echo >&4; exec /busybox sleep 999"
+            command = f"-v db:/data --entrypoint /busybox localhost/work sh -c '{script}'"
+            path = f"{UNITS}/web.service"
+            first.write(path, first.out("cat", path).replace("localhost/work", command))
+            first.sh("systemctl daemon-reload; systemctl restart web")
+            first.until("raftctl doctor | grep 'data in /var/lib/[a-z/]*/volumes/db/_data on'")
