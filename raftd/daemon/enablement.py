@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from pathlib import Path
 from shlex import join
 
 from raftd.findings import Finding, finding
@@ -32,8 +31,9 @@ def findings(name: str, *, is_alone: bool) -> Iterator[Finding]:
     wanted = {each: _wanted_by(each) for each in daemons}
     if any(by in {_TARGET, ""} for by in wanted.values()):
         wanted[_TARGET] = _wanted_by(_TARGET)
+    slices = [each.name for each in (units.ROOT / _ETC).glob("system-raftd*.slice")]
     faults = {
-        "unmask": sorted({mask for each in wanted for mask in _masks(each)}),
+        "unmask": sorted({mask for each in (*wanted, *slices) for mask in _masks(each)}),
         "enable": [each for each, by in wanted.items() if not by],
     }
     states = [f"{each} is masked" for each in faults["unmask"]]
@@ -60,6 +60,6 @@ def _wanted_by(unit: str) -> str:
 def _masks(unit: str) -> Iterator[str]:
     """Yield the unit or its template if it is masked: an empty file, or a link to /dev/null."""
     for each in (unit, f"{unit.partition('@')[0]}@.service"):
-        if (file := Path(units.ROOT, _ETC, each)).exists():
+        if (file := units.ROOT / _ETC / each).exists():
             yield from [] if file.stat().st_size else [each]
             return
