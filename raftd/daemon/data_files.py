@@ -39,7 +39,7 @@ def findings(config: Config, disk: Disk, state: SqliteState, keys: KeyStore) -> 
         if keys.keyring.roster is not None:
             lost.extend(losses.of_document(keys.path, lambda: KeyStore(disk.path).load().roster))
     except (OSError, StorageFailed):
-        if denied is None:
+        if not (lost or denied):
             raise
     if lost:
         more = f", and {len(lost) - 1} more" if lost[1:] else ""

@@ -76,8 +76,7 @@ class Rehearsal:
         try:  # The node must be able to stop while a file system hangs.
             await trio.to_thread.run_sync(found.extend, self._examine(), abandon_on_cancel=True)
         except Exception as error:  # a diagnosis must never terminate the node
-            found = [*(found or self._found), self._unknown(str(error))]
-            found = [*{each.code: each for each in found}.values()]
+            found.append(self._unknown(str(error)))
         for each in found:
             if all(each.code != known.code for known in self._found):
                 level = logging.CRITICAL if each.severity == CRITICAL else logging.WARNING
