@@ -120,7 +120,7 @@ class Steps:
 
     def _check_idle(self, name: str) -> None:
         """Raise Postponed if a reboot would interrupt work. Otherwise, keep dpkg from starting."""
-        reason = next(work.unfinished(self._session, self._host), None)
+        reason = next(work.unfinished(self._session, self._host, name), None)
         if reason := reason or self._why_blocked(name):
             raise Postponed(reason)
         if not self._host.block_installing():

@@ -1,4 +1,4 @@
-"""Finds work on this host that a reboot must wait for: inhibitor locks and running jobs."""
+"""Finds work on this host that a reboot must wait for: inhibitor locks, jobs and starts."""
 
 from __future__ import annotations
 
@@ -9,21 +9,29 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from raftd.ha.cluster import survey
 from raftd.ha.cluster.session import Session
 from raftd.ha.jobs import claims, losses
 from raftd.ha.reboot.this_host import RebootHost
+from raftd.workloads.status import Status
 
 _ONCE = re.compile(r"^ExecCondition=.*raftctl\b.* once ", re.MULTILINE)
 
 
-def unfinished(session: Session, host: RebootHost) -> Iterator[str]:
-    """Yield a message for each inhibitor lock or job that blocks a reboot.
+def unfinished(session: Session, host: RebootHost, node: str) -> Iterator[str]:
+    """Yield a message for each inhibitor lock, job or service that blocks a reboot.
 
     A job that requested the reboot itself is ignored. Raises Postponed, Failure."""
     if (listed := host.inhibitors()) is not None:
         yield from _inhibitors(listed)
     for name in (*_services(host.busy_services()), *_commands(session)):
         yield f"the job {name} is running on this host"
+    # A standby's fault may show only when the drain makes it start the service.
+    for unit, queue in survey.units(session).items():
+        holder = queue[0].status
+        is_down = not (holder.is_running or holder.is_held or holder is Status.PART)
+        if is_down and any(each.node == node and each.status is Status.WAITS for each in queue):
+            yield f"{unit} is not running on any host yet, and may need this host"
 
 
 def _inhibitors(listed: str) -> Iterator[str]:

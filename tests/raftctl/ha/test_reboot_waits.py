@@ -2,7 +2,9 @@
 
 import pytest
 
+from raftd.ha.cluster import survey
 from raftd.ha.reboot import steps
+from raftd.workloads.services import Candidate
 from tests.raftctl.ha import test_reboot
 from tests.raftctl.ha.test_reboot import NEEDED
 
@@ -32,6 +34,25 @@ def test_a_job_that_begins_during_the_drain(cluster, raftctl, monkeypatch):
     monkeypatch.setenv("INVOCATION_ID", "abc")
     raftctl(*NEEDED)
     assert cluster.done[-1] == "reboot", "a job does not wait for itself"
+
+
+def test_a_service_that_does_not_run_after_the_drain(cluster, raftctl, monkeypatch):
+    def units(_session, *, stale=False):
+        queue = [Candidate(node, 1, state, 0) for node, state in states.items()]
+        return {"a.service": queue} if "drain" in cluster.done and not stale else {}
+
+    monkeypatch.setattr(survey, "units", units)
+    cluster.status["findings"], failed = [], "is broken: has failed"
+    for states, reboots in (
+        ({"node1": "waits", "node2": failed}, False),
+        ({"node2": failed, "node1": "waits"}, False),
+        ({"node2": "waits", "node1": "waits"}, False),
+        ({"node2": "runs", "node1": "waits"}, True),
+        ({"node2": failed, "node1": failed}, True),
+    ):
+        cluster.done, cluster.turn = [], None
+        raftctl(*NEEDED)
+        assert cluster.done[2] == ("reboot" if reboots else "undrain"), states
 
 
 def test_dpkg_after_an_interrupted_step(cluster, raftctl):
