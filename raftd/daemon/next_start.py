@@ -64,6 +64,8 @@ class NextStart:
             if isinstance(error, CredentialsError | PermissionError):
                 check = f"raftd check-config {quote(str(source))}"
                 command = f"runuser -u {quote(credentials.node_user())} -- {check}"
+            elif _errno(error) == errno.EACCES and isinstance(error, ConfigError):
+                command = f"namei -l {quote(str(source))}"  # a directory may be the cause
             yield fails(name, "; ".join(str(error).splitlines()), command)
         except Uncertain as error:
             yield unknown(name, str(error), command)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+from functools import partial
 from shlex import join, quote
 from typing import NamedTuple
 
@@ -22,7 +24,7 @@ from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
 from raftd.ha.local.runner import Runner
 from raftd.ha.local.settings import Settings, path_of
-from raftd.ha.systemd.unit import ip_of
+from raftd.ha.systemd.unit import Unit, ip_of
 from raftd.ha.systemd.unit_set import disks_in
 from raftd.workloads import agents, keys
 from raftd.workloads.agents import Report
@@ -146,18 +148,26 @@ class Reporting:
                 skipped or "",
             )
         _, in_effect, warning = self._units_review
-        review = self._review.poll(self._host.now(), self._review_files)
-        warnings = tuple(filter(None, (warning, *review.warnings)))
+        work = partial(self._review_files, [*runner.units.values()])
+        review = self._review.poll(self._host.now(), work)
+        dropped = [
+            f"{ip} has left the set, and disappears at the next failover: repeat `raftctl units"
+            f" add`, or run `systemctl stop {quote(each.name)}`"
+            for each in runner.former
+            if (ip := ip_of(each.name))
+        ]
+        warnings = tuple(filter(None, (warning, *review.warnings, *dropped)))
         return report._replace(
             in_effect=in_effect, warnings=warnings, unused_files=review.unused_files
         )
 
-    def _review_files(self) -> _Review:
+    def _review_files(self, units: list[Unit]) -> _Review:
         name, check = self._queue.unit, self._settings.check
         elected = {name, *self._files.registered()}
         match = settings_review.false_match(check, elected, self._queue.node) if check else ""
         return _Review(
-            (settings_review.ignored_file(name), match), settings_review.unused_files(elected)
+            (settings_review.ignored_file(name), match, settings_review.deleted_file(units)),
+            settings_review.unused_files(elected),
         )
 
     def _io_warning(self) -> str:
@@ -169,12 +179,14 @@ class Reporting:
     def _compare_file(self) -> str:
         name = self._queue.unit
         try:
-            if self._host.settings(name) == self._settings:
+            if (found := self._host.settings(name)) == self._settings:
                 return ""
         except Failure as failure:
             return str(failure)
         remedy = f"systemctl reload {quote(agent_of(name))}"
-        return f"{path_of(name)} has changed, and is not in use until `{remedy}`"
+        if not os.path.lexists(path := path_of(name)) and found == Settings():
+            return f"{path} was deleted: restore it, or switch to the defaults with `{remedy}`"
+        return f"{path} has changed, and is not in use until `{remedy}`"
 
     def _fence(self, state: State, blockers: StartBlockers) -> str:
         if self._tenure.is_fenced:

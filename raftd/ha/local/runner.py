@@ -70,7 +70,7 @@ class Runner:
         self._helpers: set[str] = set()
         """The parts that exited cleanly right after the start: see HELPER_S."""
         self._started_at = 0.0
-        self._former: list[SetUnit] = []
+        self.former: list[SetUnit] = []
         """The addresses and disks that have left the set, but remain members until they stop."""
         self._daemons: dict[str, str] = {}
         """The invocation IDs of units that have a daemon, but would stay active without it. That is
@@ -89,7 +89,7 @@ class Runner:
         templates = {each for m in self.members for each in self._saved.hints.get(m.name, ())}
         if any(f"{each.partition('@')[0]}@.service" in templates for each in new):
             self.generation = None
-        has_left = any(self.units[each.name].has_ended for each in self._former)
+        has_left = any(self.units[each.name].has_ended for each in self.former)
         can_catch_up = self._saved.has_timed_out and not self._host.etc.is_busy
         return has_left or can_catch_up or self._files.generation() != self.generation
 
@@ -120,7 +120,7 @@ class Runner:
         guards = names.union(users)
         self._set_units(units)
         self._host.forget(self.units)
-        self.generation, self._query_at, self._former = generation, 0.0, former
+        self.generation, self._query_at, self.former = generation, 0.0, former
         if guards != self._guards and not saved.has_timed_out:
             self._guards = guards
             if guards != files.guarded():

@@ -68,6 +68,18 @@ def ignored_file(unit: str) -> str:
     return found and f"{found} is ignored, because the settings file is {path}"
 
 
+def deleted_file(units: Collection[Unit]) -> str:
+    """Return a warning if systemd still uses a file in /etc that the next boot would lack."""
+    for unit in units:
+        for path in (unit.path, *(each for each in unit.drop_ins if each.endswith(".conf"))):
+            if path.startswith("/etc/") and not os.path.lexists(path):
+                return (
+                    f"{clean(path)} was deleted, which changes the set at the next boot: restore"
+                    " the file, or confirm the change with `systemctl daemon-reload`"
+                )
+    return ""
+
+
 def skipped_standbys(check: CheckSettings, root: str, units: Mapping[str, Unit]) -> str:
     """Return a warning if further units keep the check of an address from running on standbys.
 

@@ -23,7 +23,7 @@ _NAMES = (
     *("ActiveState", "Job", "Result", "ActiveEnterTimestamp", "Id", "LoadState", "UnitFileState"),
     *("ControlGroup", "Slice", "Type", "RemainAfterExit", "FragmentPath", "Triggers"),
     *("TriggeredBy", "ConditionResult", "ConditionTimestamp", "Before", "MainPID", "ControlPID"),
-    *("ActiveEnterTimestampMonotonic", *_PULLS, *_PULLED_BY, *_STOPS_WITH, *_STOPS),
+    *("ActiveEnterTimestampMonotonic", "DropInPaths", *_PULLS, *_PULLED_BY, *_STOPS_WITH, *_STOPS),
 )
 
 
@@ -70,6 +70,7 @@ class Unit(NamedTuple):
     since_s: float = 0.0
     """`since` on the monotonic clock."""
     is_oneshot: bool = False
+    drop_ins: tuple[str, ...] = ()
 
     @property
     def is_active(self) -> bool:
@@ -195,6 +196,7 @@ def _unit(block: str) -> Unit:
         state_with_job=found["ActiveState"] if found["Job"] else "",
         since_s=int(found["ActiveEnterTimestampMonotonic"] or 0) / 1e6,
         is_oneshot=found["Type"] == "oneshot",
+        drop_ins=names("DropInPaths"),
     )
 
 

@@ -142,7 +142,8 @@ class Diagnosis:
                 cause = f"{reason}. {member.name} at {trouble}; {known.advice}"
                 return finding("no-quorum", CLUSTER, cause, known.command, known.on)
         cause = (
-            f"{reason}. If the other nodes are running, a network partition has isolated {asked}"
+            f"{reason}. If the other nodes are running, a firewall or a network partition has"
+            f" isolated {asked}"
         )
         return finding("no-quorum", CLUSTER, cause, "ip route", asked)
 

@@ -19,7 +19,7 @@ from tests.hosts.package.hosts import Hosts
 from tests.hosts.package.machine import Machine
 
 _HERE = Path(__file__).parent
-_LONG_ON_LATER_SYSTEMS = {"test_hosts", "test_jobs", "test_locks", "test_reboot"}
+_LONG_ON_LATER_SYSTEMS = {"test_hosts", "test_jobs", "test_locks", "test_next_start", "test_reboot"}
 NEXT_VERSION = "99.0.0"
 MEMBERS = """
 allow_plaintext = true

@@ -4,9 +4,10 @@ import re
 
 import pytest
 
-from tests.hosts.package.elected import ELECT, RUNS, enable
+from tests.hosts.package.elected import ELECT, RUNS, enable, install
 from tests.hosts.package.hosts import tokens_in
 from tests.hosts.package.pages import DOCS, section_of
+from tests.hosts.package.test_recovery import drop_in
 
 SAVED = "/etc/raftd/elected/app.service.settings"
 
@@ -105,3 +106,30 @@ def test_the_runbook_rescues_the_keys_of_deleted_data_directories(hosts):
         hosts[node].run("raftd", "join", text=token)
     host.until("raftctl status --check")
     assert [host.out("raftctl", "kv", "get", key) for key in ("before", "after")] == ["1", "2"]
+
+
+@pytest.mark.long
+def test_a_deleted_dependency_on_an_address_is_reported(three_hosts):
+    add, first = "raftctl units add app --address 192.0.2.10/24", three_hosts["node1"]
+    for host in three_hosts.values():
+        install(host)
+        host.sh(add)
+    for step, check in (
+        ("rm -r /etc/systemd/system/app.service.d", "doctor | grep 'raftd-units.conf was deleted'"),
+        ("systemctl daemon-reload", "doctor | grep '192.0.2.10 has left the set'"),
+        (add, "status --check"),
+    ):
+        for host in three_hosts.values():
+            host.sh(step)
+        first.until(f"raftctl -o json {check}")
+
+
+@pytest.mark.long
+def test_a_host_does_not_reboot_if_its_service_fails_on_the_standbys(three_hosts):
+    enable(three_hosts)
+    first, *standbys = three_hosts.values()
+    for host in standbys:
+        drop_in(host, "[Service]\nExecStartPre=/bin/false\n")
+    first.until("systemctl enable raftd-reboot.timer && raftctl status --check")
+    assert first.run("raftctl", "reboot", "--wait=12s", check=False).returncode == 6
+    first.until("raftctl units | grep ' node1  runs '")
