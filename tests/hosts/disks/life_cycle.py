@@ -218,6 +218,13 @@ def postgresql(lab, _a, _b):
     gaps = [end - start for start, end in itertools.pairwise(expected.values()) if start]
     note(f"  {len(expected)} rows committed, {len(lost)} lost; longest gap {max(gaps):.1f} s")
     assert not lost
+    a.sh("systemctl disable --no-reload raftd-replica@shop; mv /etc/raftd/disks/shop.json /root")
+    until(
+        lambda: "raftd-replica@shop" in lab.findings().get("unit-not-enabled", ""), "it is disabled"
+    )
+    until(lambda: "shop.json" in lab.findings().get("replica-setup", ""), "its file is missing")
+    a.sh("systemctl enable --no-reload raftd-replica@shop; mv /root/shop.json /etc/raftd/disks")
+    lab.settle()
     for each in sorted((a, b), key=lambda guest: lab.copy(guest, "shop")["role"] == "primary"):
         each.sh("raftctl units remove postgresql")
     for each in (a, b):
