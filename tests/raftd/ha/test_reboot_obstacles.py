@@ -1,0 +1,31 @@
+"""The rules that keep `raftctl restart` and `raftctl reboot` from causing an outage."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from raftd.ha.base.failure import Failure
+from raftd.ha.cluster import findings, survey
+from raftd.ha.jobs import claims
+from raftd.ha.reboot import comeback, work
+from raftd.workloads.services import Candidate
+from tests.support import canned
+
+HOST = SimpleNamespace(
+    inhibitors=lambda: None, busy_services=str, start_obstacle=lambda _node, at_boot: None
+)
+
+
+def test_a_disabled_unit_prevents_a_reboot_but_not_a_restart():
+    found = findings.make("unit-not-enabled", "warning", "node1", "the cause", "the command")
+    status = canned.healthy() | {"findings": [found | {"blocks_reboot": True, "muted": True}]}
+    comeback.check(status, HOST, reboots=False)
+    with pytest.raises(Failure, match=r"the cause.*the command"):
+        comeback.check(status, HOST, reboots=True)
+
+
+def test_a_reboot_waits_for_a_service_that_may_need_the_host(monkeypatch):
+    queue = [Candidate("node2", 2, "has failed", 0), Candidate("node1", 1, "waits", 0)]
+    monkeypatch.setattr(survey, "units", lambda _: {"a.service": queue})
+    monkeypatch.setattr(claims, "names", lambda _: [])
+    assert [any(work.unfinished(None, HOST, f"node{n}")) for n in (1, 2, 3)] == [True, False, False]
