@@ -61,5 +61,6 @@ def _masks(unit: str) -> Iterator[str]:
     """Yield the unit or its template if it is masked: an empty file, or a link to /dev/null."""
     for each in (unit, f"{unit.partition('@')[0]}@.service"):
         if (file := units.ROOT / _ETC / each).exists():
-            yield from [] if file.stat().st_size else [each]
+            if not file.stat().st_size:
+                yield each
             return

@@ -27,7 +27,7 @@ from raftd.transport.errors import CannotListen
 from raftd.varlink import socket_file
 from raftd.wire import address
 
-_FAILURES = ConfigError, CredentialsError, CannotListen, socket_file.SocketError
+_FAILURES = ConfigError, CredentialsError, CannotListen, socket_file.SocketError, PermissionError
 _TRANSIENT = {*OUT_OF_FILES, errno.ENOMEM}
 _CERTIFICATES_S = 600
 """Loading certificates is slow, so unchanged files are loaded again only this often."""
@@ -58,7 +58,7 @@ class NextStart:
             require_address(config, members)
             self._check_certificates(own_keys.effective(config, keys), in_use)
             self._check_addresses(config, members)
-        except (*_FAILURES, PermissionError) as error:
+        except _FAILURES as error:
             if _errno(error) in _TRANSIENT:
                 raise
             if isinstance(error, CredentialsError | PermissionError):

@@ -137,7 +137,8 @@ class Agent:
         )
         check = self.standby_check if self.state in {State.HELD, State.WAITING} else self._check
         self._reporting.publish(self.state, self.runner, self.blockers, check, known)
-        if self.state in {State.WAITING, State.RUNNING, State.HELD}:  # the node has accepted them
+        # In these states, the node has granted a lease, and has therefore accepted the settings.
+        if self.state in {State.WAITING, State.RUNNING, State.HELD}:
             persist = partial(valid_settings.persist, self.name, self.files)
             self._persisting.poll(self.host.now(), persist)
 

@@ -41,6 +41,7 @@ def restart_node(session: Session, host: RebootHost, unit: str) -> str:
         raise Failure("refused: this host is shutting down", ExitCode.REFUSED)
     name, lease = _take_turn(session, host)
     try:
+        # Check again, because a slow node may have reported the result of an earlier examination.
         comeback.check(wait_until_none(session, host, why_unsafe_to_stop), host, reboots=False)
         _check_services(session)
     except BaseException:
