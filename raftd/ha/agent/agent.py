@@ -10,6 +10,7 @@ from raftd.errors import CallFailed
 from raftd.ha.agent import valid_settings
 from raftd.ha.agent.call_log import CallLog
 from raftd.ha.agent.eligibility import Eligibility
+from raftd.ha.agent.former_locks import FormerLocks
 from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.agent.maintenance_mode import MaintenanceMode
 from raftd.ha.agent.queue import Queue
@@ -75,8 +76,7 @@ class Agent:
         self.service_check = self._check
         """The health check, if it runs only while the set runs here. Its failure stops the set.
         At most one of the two checks is set: see `find_set`."""
-        self._locks = set(self.runner.other_locks)
-        """The other locks that this host may have queued for, also those of former members."""
+        self._former_locks = FormerLocks(queue, self._stopper)
         self._warning = ""
         """The last refusal that `warn` was given, so that each refusal is logged only once."""
         self._set_warning = ""
@@ -251,23 +251,14 @@ class Agent:
         return verdict
 
     def refresh(self, wait: Wait) -> None:
-        """Rediscover the set if its unit files have changed."""
+        """Rediscover the set if its unit files have changed, and release its former locks."""
         if self.host.now() >= self._refresh_at:
             self._refresh_at = self.host.now() + POLL_S / 2
-            self._locks.update(self.runner.other_locks)
             if self.runner.poll_changes():
                 self.warn(self.find_set(wait).refusal)
-            self._release_unused_locks()
-
-    def _release_unused_locks(self) -> None:
-        """Release the locks of units that have left the set and stopped. Another set may be
-        waiting for them."""
-        former = self._locks.difference(self.runner.other_locks)
-        former = {each for each in former if not self.files.invocation(each)}
-        if former and self.tenure.has_lock and not self.tenure.hold:
-            with suppress(CallFailed):
-                self.queue.unclaim(self.tenure.lease, sorted(former))
-                self._locks -= former
+            if self.tenure.has_lock and not self.tenure.hold:
+                with suppress(CallFailed):
+                    self._former_locks.release(self.tenure.lease, self.runner.other_locks, wait)
 
     def warn(self, refusal: Failure | None) -> None:
         if refusal is not None and str(refusal) != self._warning:

@@ -10,6 +10,7 @@ import time
 from binascii import a2b_base64
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
+from itertools import takewhile
 from typing import Any, TypeVar
 
 from raftd.client import calls
@@ -235,6 +236,19 @@ class Queue:
             state = f"{Status.PART}{self.unit}"
             self.write(*(Put(place_of(unit, lease), state, lease=lease) for unit in units))
         raise self._not_queued("this host is not in all queues yet")
+
+    def locks_of(self, lease: int) -> set[str]:
+        """Return the locks that the lease has or waits for."""
+        pages = [self.page(UNITS)]
+        while pages[-1].more:
+            pages.append(self._do(calls.keys(UNITS, after=pages[-1].items[-1].key, stale=True)))
+        own = [item.key for page in pages for item in page.items if item.lease == lease]
+        return {key.removeprefix(UNITS).rpartition("/")[0] for key in own}
+
+    def has_lock(self, lease: int, unit: str) -> bool:
+        """Return whether the lease has a unit's lock, or follows this set's hold in its queue."""
+        ahead = takewhile(lambda each: each.lease != lease, self.candidates(unit))
+        return all(each.state == f"{Status.PART}{self.unit}" for each in ahead)
 
     def unclaim(self, lease: int, units: Sequence[str]) -> None:
         self.write(*(Delete(place_of(unit, lease)) for unit in units))

@@ -19,6 +19,7 @@ from raftd.ha.systemd.unit_set import (
     comparable,
     external_slices,
     is_replicated,
+    lock_names,
     mount_users,
     other_locks,
 )
@@ -314,6 +315,10 @@ class Runner:
     def is_used_by_other(self, address: str) -> bool:
         """Return whether another running unit has the same IP address as the unit `address`."""
         return ip_of(address) in map(ip_of, self._files.started() - {address})
+
+    def locks_in_use(self) -> set[str]:
+        """Return the locks of all units that are running on this host. This only reads files."""
+        return {lock for unit in self._files.started() for lock in lock_names(unit)}
 
     def has_processes(self, name: str, group: str) -> bool:
         return bool(self._host.processes(group) or self._host.escaped(name, group))

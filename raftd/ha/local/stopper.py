@@ -11,7 +11,10 @@ from raftd.ha.local.runner import Runner
 from raftd.ha.local.stop_order import deadlocked
 from raftd.ha.local.systemctl import CHANGING_S
 from raftd.ha.systemd.unit import ADDRESS
-from raftd.ha.systemd.unit_set import SetUnit, external_slices, inside
+from raftd.ha.systemd.unit_set import SetUnit, external_slices, inside, lock_names
+
+VERIFY_S = 2.0
+"""How long to wait after the stop of a former member could not be confirmed."""
 
 
 class Stopper:
@@ -20,6 +23,7 @@ class Stopper:
         self._host = host
         self._own: dict[str, list[int]] = {}
         """The processes that each spared service had before its stop began."""
+        self._verify_at = 0.0
 
     def stop(self, wait: Wait) -> list[str]:
         """Make one attempt to stop the set, and return the members that are left.
@@ -33,6 +37,21 @@ class Stopper:
         if all(each.role == "mount" for each in rest):
             self._stop(rest, wait)
         return [m.name for m in runner.members if runner.is_remaining(m) or not self._confirm(m)]
+
+    def unused_locks(self, locks: set[str], wait: Wait) -> set[str]:
+        """Return those locks of former members of whose units nothing is left on this host."""
+        runner = self._runner
+        unused = locks - runner.locks_in_use()
+        if not unused or self._host.now() < self._verify_at:
+            return set()
+        names = sorted(each for each in unused if each.endswith(".service"))
+        (graph := runner.graph(wait)).load(names)
+        for name in names:
+            member = SetUnit(name, "part", group=graph[name].group)
+            if not (graph[name].has_ended and self._confirm(member)):
+                self._verify_at = self._host.now() + VERIFY_S
+                unused -= lock_names(name)
+        return unused - runner.locks_in_use()
 
     def _confirm(self, member: SetUnit) -> bool:
         """Return whether the kernel confirms that nothing is left of a stopped unit."""
