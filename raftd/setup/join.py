@@ -33,7 +33,8 @@ def join(context: click.Context, output: str) -> None:
 
     `raftd init --tokens` and `raftctl members add` print the token. This command prompts for it,
     or reads it from standard input. It then generates a private key, which never leaves this host,
-    writes the configuration, and enables and starts the node.
+    writes the configuration, and enables and starts the node. Finally, it lists the cluster's
+    services that are not set up on this host.
 
     If the command fails or is interrupted, run it again with the same token.
     """

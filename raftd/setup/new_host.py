@@ -7,7 +7,7 @@ written last, so that systemd never starts a node that has not been admitted.
 from __future__ import annotations
 
 import time
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import NoReturn
 
 import click
@@ -18,6 +18,10 @@ from raftd.config import say, shared
 from raftd.config.join import Join
 from raftd.errors import CallFailed
 from raftd.exit_status import ExitStatus
+from raftd.ha.base.failure import Failure
+from raftd.ha.cluster import survey
+from raftd.ha.cluster.session import Session
+from raftd.ha.local.files import Files
 from raftd.node.keys.keyring import Keyring
 from raftd.raft.configuration import Roster
 from raftd.setup import example_node, single_node
@@ -75,7 +79,25 @@ def join(invitation: Invitation) -> dict[str, object]:
         "cluster_id": answer.cluster_id.hex(),
         "configuration": str(node.file),
         "started": started,
+        "missing_units": _list_missing_units(node) if started else None,
     }
+
+
+def _list_missing_units(node: LocalNode) -> list[str] | None:
+    """Print and return the cluster's services that this host lacks. None means unknown."""
+    with closing(Session()) as session:
+        session.socket = str(node.config.socket)
+        try:
+            missing = sorted(
+                {*survey.units(session), *survey.elected(session)} - Files("").elected()
+            )
+        except Failure:
+            click.echo("To see which services this host should also run, use `raftctl units`.")
+            return None
+    if missing:
+        click.echo(_printable(f"These services are not set up on this host: {', '.join(missing)}"))
+        click.echo("On a host that has one, `raftctl units show UNIT` prints how to add it here.")
+    return missing
 
 
 def _ask(node: LocalNode, invitation: Invitation, key: OwnKey, *, has_data: bool) -> JoinResponse:

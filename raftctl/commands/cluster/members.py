@@ -159,7 +159,7 @@ def remove(session: CommandSession, /, name: str, **options: bool) -> None:
 
     The member's elected services (see `raftctl units`) first get 30 seconds, or the time set with
     --timeout, to switch over to other nodes. The member is then removed regardless, and the command
-    lists the services that did not move.
+    lists the services that did not move, and the steps that remain on the member's host.
 
     The member's data directory cannot be reused. To bring the node back, add it again and start it
     with an empty data directory.
@@ -251,14 +251,17 @@ def _change(session: CommandSession, action: str, name: str, done: str, **parame
         asked = {"timeout_ms": session.timeout_ms, **given, **more}
         return session.call(f"{NODE}.{method}", asked, changes=not asked.get("dry_run"))
 
-    units = members_units.held_by(session, name) if action in {"remove", "replace"} else {}
+    queued = members_units.queued_by(session, name) if action in {"remove", "replace"} else {}
+    units = {unit: holder for unit, holder in queued.items() if holder.node == name}
     moves = bool(units) and action == "remove" and not parameters["dry_run"]
     if moves and _would_succeed(call(dry_run=True)["report"], force=parameters["force"]):
         units = members_units.move_away(session, name, units)
     answer = call()
     change: Change = answer["report"]
+    is_removed = action == "remove" and change.get("index") is not None
+    more: dict[str, Any] = {"next_step": members_units.cleanup(name, queued)} if is_removed else {}
     if session.json:
-        more = {"token": answer["token"]} if "token" in answer else {}
+        more |= {"token": answer["token"]} if "token" in answer else {}
         if units:
             more["units"] = [
                 {"unit": u, "node": c.node, "state": c.state} for u, c in units.items()
@@ -267,8 +270,7 @@ def _change(session: CommandSession, action: str, name: str, done: str, **parame
     elif change["already"]:
         session.printer.lines([clean(f"nothing to do: {change.get('refused')}")])
     else:
-        is_removed = action == "remove" and change.get("index") is not None
-        notes = members_units.describe(name, units, is_removed=is_removed)
+        notes = [*members_units.describe(name, units, is_removed=is_removed), *more.values()]
         # Only the file for the new host goes to standard output, so that `>` can save it.
         say = _to_stderr if action in {"add", "replace"} else session.printer.lines
         say(_lines(session, change, notes, done.format(name=name)))

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import sys
 import time
+from shlex import quote
 
 from raftd.client import calls
 from raftd.client.values import Put, Txn
@@ -28,8 +29,8 @@ MOVE_TIMEOUT_S = 30.0
 Holders = dict[str, Candidate]
 
 
-def held_by(session: Session, node: str) -> Holders:
-    """Return the services whose lock the node holds. This does not require a quorum."""
+def queued_by(session: Session, node: str) -> Holders:
+    """Return the holder of each service that the node has. This does not require a quorum."""
     try:
         found = survey.units(session, stale=True)
     except Failure as failure:
@@ -37,7 +38,17 @@ def held_by(session: Session, node: str) -> Holders:
             warning = f"warning: cannot determine which services run on {node}: {failure}"
             print(f"raftctl: {clean(warning)}", file=sys.stderr)
         return {}
-    return {unit: queue[0] for unit, queue in sorted(found.items()) if queue[0].node == node}
+    return {unit: q[0] for unit, q in sorted(found.items()) if any(c.node == node for c in q)}
+
+
+def cleanup(node: str, units: Holders) -> str:
+    """Describe what remains to be done on the host of a removed member."""
+    commands = ", ".join(f"`raftctl units remove {quote(each)}`" for each in units)
+    return clean(
+        f"to retire the host of {node}, run"
+        f" {commands or '`raftctl units remove` for any service that is left'} there,"
+        f" then `systemctl disable --now raftd@{node}`, and delete its data directory"
+    )
 
 
 def move_away(session: Session, node: str, units: Holders) -> Holders:

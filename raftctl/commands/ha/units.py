@@ -42,6 +42,7 @@ raftctl units move nginx node2
 """
 _LAZY = {
     "add": "raftctl.commands.ha.units_add:add",
+    "set": "raftctl.commands.ha.units_add:set_",
     "remove": "raftctl.commands.ha.units_remove:remove",
 }
 

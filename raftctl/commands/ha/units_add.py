@@ -1,90 +1,126 @@
-"""`raftctl units add`: sets up failover for a service or for floating addresses on this host."""
+"""`raftctl units add` and `set`: set up or change the failover of a set on this host."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+import os
+import sys
+import time
+from collections.abc import Callable, Mapping, Sequence
 from shlex import quote
 from typing import Any
 
 import click
 
+from raftctl.commands.ha import units_report
 from raftctl.output.command_session import CommandSession
-from raftctl.parsing.completion import complete_disks, complete_interfaces, complete_services
+from raftctl.parsing.completion import (
+    complete_disks,
+    complete_interfaces,
+    complete_services,
+    complete_units,
+)
 from raftctl.parsing.options import Command, pass_session
-from raftd.ha.base import formats, text
+from raftd.ha.base import text
 from raftd.ha.base.failure import Failure
-from raftd.ha.base.margins import CLOCK_FACTOR
 from raftd.ha.cluster import survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.session import fetch_status
-from raftd.ha.local.settings_review import false_match
-from raftd.ha.provision import adding, conflicts, own_files, request
+from raftd.ha.provision import adding, conflicts, effects, existing, own_files, request
 from raftd.ha.provision.plan import Plan, agent_unit, make
-from raftd.ha.systemd.unit import disk_of, ip_of
-from raftd.workloads.agents import local_data_advice
+from raftd.ha.provision.request import Request
+from raftd.ha.systemd.unit import ip_of
+from raftd.workloads.agents import Report, local_data_advice
 from raftd.workloads.keys import DISKS
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 
-_MIN_STOP_S = 4.0
-_STEPS = {
-    "written": ("Wrote", "Would write"),
-    "deleted": ("Deleted", "Would delete"),
-    "kept": ("Kept", "Would keep"),
-    "disabled": ("Disabled", "Would disable"),
-    "enabled": ("Enabled", "Would enable"),
-}
+_PAUSE_S = 10
 _EXAMPLES = """
 raftctl units add 192.0.2.10/24 --check http://localhost/
 raftctl units add nginx --address 192.0.2.10/24 --ttl 3s
 raftctl units add postgresql --disk shop --address 192.0.2.10/24
 raftctl units add 192.0.2.10/24 2001:db8::10/64 --name web
 """
+_SET_EXAMPLES = """
+raftctl units set nginx --ttl 5s
+raftctl units set nginx --address 192.0.2.11/24 --remove-address 192.0.2.10
+raftctl units set postgresql --check-grace 10min
+raftctl units set nginx --no-check --ttl default
+"""
+_OPTIONS = (
+    click.option(
+        "--address",
+        multiple=True,
+        metavar="ADDRESS",
+        help="Move this floating address with UNIT. Can be repeated.",
+    ),
+    click.option(
+        "--interface",
+        metavar="NAME",
+        shell_complete=complete_interfaces,
+        help="Use this interface (default: the one in the address's network).",
+    ),
+    click.option(
+        "--disk",
+        multiple=True,
+        metavar="NAME",
+        shell_complete=complete_disks,
+        help="Mount this replicated disk before UNIT starts. Can be repeated.",
+    ),
+    click.option("--check", "http", metavar="URL", help="Check the health with an HTTP request."),
+    click.option(
+        "--check-tcp", "tcp", metavar="[HOST:]PORT", help="Check that a TCP port is open."
+    ),
+    click.option(
+        "--check-command", "command", metavar="COMMAND", help="Check with a shell command."
+    ),
+    click.option(
+        "--check-grace", "grace", metavar="TIME", help="Allow a start this long to pass the check."
+    ),
+    click.option(
+        "--exclusive/--no-exclusive",
+        default=None,
+        help="Use only the one host on which the check passes, such as a database primary.",
+    ),
+    click.option(
+        "--ttl",
+        metavar="TIME",
+        help="Set the TTL, and thus the failover time (default: 15s, or 2.4s for addresses).",
+    ),
+    click.option(
+        "--stop-time", metavar="TIME", help="Allow an emergency stop this long (default: 4s)."
+    ),
+    click.option(
+        "--fence/--no-fence",
+        default=None,
+        help="Let a watchdog reset the host if the set cannot stop in time.",
+    ),
+    click.option(
+        "--notify",
+        metavar="COMMAND",
+        help="Run a shell command after the set has started or stopped.",
+    ),
+    click.option(
+        "--force",
+        is_flag=True,
+        help="Skip the probe of a new address, and accept a failing check or a missing watchdog.",
+    ),
+    click.option("--dry-run", is_flag=True, help="Validate and show the changes, but make none."),
+)
+
+
+def _shared_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
 
 
 @click.command(cls=Command, examples=_EXAMPLES)
 @click.argument("words", nargs=-1, metavar="UNIT|ADDRESS...", shell_complete=complete_services)
-@click.option(
-    "--address",
-    multiple=True,
-    metavar="ADDRESS",
-    help="Move this floating address with UNIT. Can be repeated.",
-)
-@click.option(
-    "--interface",
-    metavar="NAME",
-    shell_complete=complete_interfaces,
-    help="Use this interface (default: the one in the address's network).",
-)
-@click.option(
-    "--disk",
-    multiple=True,
-    metavar="NAME",
-    shell_complete=complete_disks,
-    help="Mount this replicated disk before UNIT starts. Can be repeated.",
-)
 @click.option("--name", metavar="NAME", help="Group addresses without a service as NAME.target.")
-@click.option("--check", "http", metavar="URL", help="Check the health with an HTTP request.")
-@click.option("--check-tcp", "tcp", metavar="[HOST:]PORT", help="Check that a TCP port is open.")
-@click.option("--check-command", "command", metavar="COMMAND", help="Check with a shell command.")
-@click.option(
-    "--exclusive",
-    is_flag=True,
-    help="The check passes on only one host, such as a database primary. Never use another host.",
-)
-@click.option(
-    "--ttl",
-    metavar="TIME",
-    help="Set the TTL, which determines the failover time (default: 15s, or 2.4s for addresses).",
-)
-@click.option(
-    "--force",
-    is_flag=True,
-    help="Skip the probe for another device with the address, and accept a failing check.",
-)
-@click.option("--dry-run", is_flag=True, help="Validate and show the changes, but make none.")
+@_shared_options
 @pass_session
-def add(session: CommandSession, /, force: bool, dry_run: bool, **given: Any) -> None:
+def add(session: CommandSession, /, **given: Any) -> None:
     """Set up failover for a service or a floating address.
 
     Run the same command as root on each host that may run the service. Start with the host that has
@@ -96,49 +132,110 @@ def add(session: CommandSession, /, force: bool, dry_run: bool, **given: Any) ->
     length of its network, and optionally an interface: 192.0.2.10/24 or 192.0.2.10/24/eth1.
 
     The command changes only this host. It writes the drop-ins and the settings file, disables the
-    service and its triggers, and enables the agent. To change the setup, repeat the command with
-    all options that should apply. Only disks are kept if you omit them. Files that you wrote or
-    edited are never overwritten.
+    service and its triggers, and enables the agent. Files that you wrote or edited are never
+    overwritten.
+
+    If you repeat the command, it drops the addresses and settings that you omit, but keeps disks.
+    To change only one thing, use `raftctl units set`. At a terminal, you have 10 seconds to press
+    Ctrl-C before the command drops a live address or stops a service with local data.
 
     The exit status is 6 if the setup is refused, which changes nothing, and 1 if the service fails
     to start. It is 5 if this host lacks the service or a copy of a disk.
     """
     asked = request.for_units(given["words"], given["address"], given["interface"], given["name"])
-    checks = {kind: given[kind] for kind in ("http", "tcp", "command")}
-    asked = request.with_settings(asked, given["ttl"], checks, exclusive=given["exclusive"])
+    asked = request.with_settings(asked, given)
     status = fetch_status(session)
     with own_files.locked():
-        if given["disk"]:
-            asked = request.with_disks(asked, given["disk"], below(session, DISKS))
-        queue = survey.units(session).get(asked.unit, [])
-        graph = adding.current_graph(asked.unit, may_reload=not dry_run)
-        plan, node = make(asked, graph), status["node"]
-        if plan.changes:
-            conflicts.check(session, status, plan, probes=not force)
-        is_standby = bool(queue) and queue[0].node != node
-        failure = adding.try_check(plan)
-        if failure and not (force or is_standby):
-            adding.protect_running_set(plan, failure)
-        # A standby is about to stop its service. With a mount, the next start may use other data.
-        data = [] if any(m.role == "mount" for m in plan.members) else adding.local_data(plan)
-        if applies := plan.changes and not dry_run:
-            adding.apply(plan, graph, is_standby=is_standby)
-            queue = adding.settle(session, plan, node)
-            is_syncing = adding.is_syncing(plan)
-            failure = adding.try_check(plan) if failure is None else failure
+        _change(session, status, asked, given, may_pause=os.isatty(2))
+
+
+@click.command("set", cls=Command, examples=_SET_EXAMPLES)
+@click.argument("unit", shell_complete=complete_units)
+@click.option(
+    "--remove-address",
+    multiple=True,
+    metavar="ADDRESS",
+    help="Stop and remove this floating address. Can be repeated.",
+)
+@click.option("--no-check", is_flag=True, help="Remove the health check.")
+@click.option("--no-notify", is_flag=True, help="Remove the notify command.")
+@_shared_options
+@pass_session
+def set_(session: CommandSession, /, unit: str, **given: Any) -> None:
+    """Change the addresses or settings of an elected service.
+
+    Run the same command as root on each host of UNIT. It changes only what you specify, and the
+    service keeps running. To reset a TIME, specify the word "default". A running service keeps its
+    old TTL, stop time and fencing until you move it.
+
+    The exit status is 5 if UNIT is not set up on this host. It is 6 if the change is refused, for
+    example because it contradicts a file that you edited. A refusal changes nothing.
+    """
+    is_named = any(
+        given[each] for each in ("address", "disk", "remove_address", "no_check", "no_notify")
+    )
+    added = request.address_units(given["address"], given["interface"])
+    if not is_named and all(given[each] is None for each in request.OPTIONS):
+        raise click.UsageError("Specify what to change, as in --ttl 5s.")
+    status = fetch_status(session)
+    with own_files.locked():
+        asked = existing.changed(unit, added, given["remove_address"])
+        _change(session, status, request.with_settings(asked, given), given)
+
+
+def _change(
+    session: CommandSession,
+    status: Mapping[str, Any],
+    asked: Request,
+    given: Mapping[str, Any],
+    *,
+    may_pause: bool = False,
+) -> None:
+    """Validate and apply a request, and print the result."""
+    node, force, dry_run = status["node"], given["force"], given["dry_run"]
+    if given["disk"]:
+        asked = request.with_disks(asked, given["disk"], below(session, DISKS))
+    queue = survey.units(session).get(asked.unit, [])
+    plan = make(asked, graph := adding.current_graph(asked.unit, may_reload=not dry_run))
+    if plan.changes:
+        conflicts.check(session, status, plan, probes=not force)
+    is_standby = bool(queue) and queue[0].node != node
+    failure = adding.try_check(plan)
+    if not force:
+        effects.prevent_outage(plan, None if is_standby else failure)
+    # A standby is about to stop its service. With a mount, the next start may use other data.
+    data = [] if any(m.role == "mount" for m in plan.members) else adding.local_data(plan)
+    stopped = effects.stopped(plan, graph, is_standby=is_standby)
+    if may_pause and not dry_run and _pause(plan, stopped, data):
+        _change(session, status, asked, given)  # the cluster may have changed meanwhile
+        return
+    holder = adding.report(session, plan.unit, queue[0]) if is_standby else Report()
+    differences = effects.differences(plan, graph, holder)
+    warnings = [
+        f"{plan.unit} does not have the address {ip} on this host"
+        for ip in sorted({*(asked.removed or ())} - {*map(ip_of, plan.former)})
+    ]
+    if plan.changes and not dry_run:
+        adding.apply(plan, graph, is_standby=is_standby)
+    if settles := plan.changes and not dry_run and (plan.has_agent or plan.starts_agent):
+        queue = adding.settle(session, plan, node)
+        is_syncing = adding.is_syncing(plan)
+        failure = adding.try_check(plan) if failure is None else failure
     held = adding.holders_data(session, plan, queue[0], node) if queue else []
-    found = _result(plan, queue, failure) | {"dry_run": dry_run, "local_data": held or data}
-    found["warnings"] = [*_about_hosts(plan, queue, status), *_about_settings(plan, found)]
+    found = units_report.result(plan, queue, failure)
+    found |= {"dry_run": dry_run, "local_data": held or data, "differences": differences}
+    found |= {"dropped": effects.dropped(plan), "stopped": [ip_of(n) or n for n in stopped]}
+    warnings += units_report.about_hosts(plan, queue, status)
+    warnings += units_report.about_settings(plan, found)
     if held or data:
-        found["warnings"].append(local_data_advice(held or data, queue[0].node if held else node))
-    if not plan.starts_agent and queue and not queue[0].status.is_held:
-        held_ms = survey.leases(session).get(queue[0].lease, {}).get("ttl_ms")
-        if held_ms not in {None, found["ttl_ms"]}:
-            old = f"{queue[0].node} keeps its TTL of {formats.duration(held_ms)}"
-            found["warnings"].append(f"{old} until you move the set with `raftctl units move`")
+        warnings.append(local_data_advice(held or data, queue[0].node if held else node))
+    if plan.has_agent and queue and not queue[0].status.is_held:
+        warnings += units_report.about_lease(session, plan, queue[0], found["ttl_ms"])
     own = next((each for each in queue if each.node == node), None)
-    fails = applies and (own is None or (plan.starts_agent and _has_failed(own) and not is_syncing))
-    report(session, found, list(_facts(plan, found)), "" if fails else _next_step(found, status))
+    fails = settles and (own is None or (plan.starts_agent and _has_failed(own) and not is_syncing))
+    step = "" if fails else units_report.next_step(plan, found, status)
+    facts = list(units_report.facts(plan, found))
+    units_report.report(session, found | {"warnings": warnings}, facts, step)
     if fails:
         state = "has no agent in the queue" if own is None else own.state
         journal = f"journalctl -u {quote(agent_unit(plan.unit))} -u {quote(plan.unit)}"
@@ -149,100 +246,17 @@ def _has_failed(own: Candidate) -> bool:
     return own.status in {Status.FAILED, Status.BROKEN, Status.CANNOT_START}
 
 
-def report(
-    session: CommandSession, found: Mapping[str, Any], facts: Sequence[tuple[str, str]], step: str
-) -> None:
-    """Print the result of `add` or `remove`: the changes, other facts, warnings and a next step."""
-    if session.json:
-        session.printer.json({**found, "next_step": step})
-        return
-    rows = [(_STEPS[key][found["dry_run"]], each) for key in _STEPS for each in found.get(key, ())]
-    rows += [*facts, *(("Warning", each) for each in found["warnings"]), ("Next", step)]
-    width = max(len(label) for label, _ in rows)
-    session.printer.lines(text.clean(f"{label:<{width}}  {line}") for label, line in rows if line)
-
-
-def _result(plan: Plan, queue: Sequence[Candidate], failure: str | None) -> dict[str, Any]:
-    margins = plan.settings.margins_for(plan.names)
-    return {
-        "unit": plan.unit,
-        "changed": plan.changes,
-        "written": sorted(map(str, plan.writes)),
-        "deleted": sorted(map(str, plan.deletes)),
-        "kept": sorted(map(str, plan.kept)),
-        "disabled": plan.disables,
-        "enabled": [agent_unit(plan.unit)] if plan.enables_agent or plan.starts_agent else [],
-        "addresses": list(filter(None, map(ip_of, plan.names))),
-        "disks": list(map(disk_of, plan.disks)),
-        "node": queue[0].node if queue else None,
-        "hosts": [{"node": each.node, "state": each.state} for each in queue],
-        "ttl_ms": round(margins.ttl_s * 1000),
-        "failover_ms": round((margins.ttl_s * CLOCK_FACTOR + margins.tick_s / 2) * 1000),
-        "check": None if failure is None else {"passes": not failure, "failure": failure or None},
-    }
-
-
-def _facts(plan: Plan, found: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-    if not plan.changes:
-        yield "Unchanged", f"{plan.unit} is already set up on this host"
-    yield "Addresses", ", ".join(found["addresses"])
-    yield "Disks", ", ".join(found["disks"])
-    if check := found["check"]:
-        yield "Check", "passes on this host" if check["passes"] else f"fails: {check['failure']}"
-    elif plan.settings.check is not None:
-        yield "Check", "not tried, because only the agent's result would be meaningful"
-    for index, each in enumerate(found["hosts"]):
-        state = "starts" if index == 0 and each["state"] == Status.WAITS else each["state"]
-        yield "Standby" if index else "Holder", f"{each['node']}: {state}"
-    yield "Failover", f"about {formats.duration(found['failover_ms'])} after a host fails"
-
-
-def _about_hosts(
-    plan: Plan, queue: Sequence[Candidate], status: Mapping[str, Any]
-) -> Iterator[str]:
-    node, check = status["node"], plan.settings.check
-    excused = Status.UNFIT if check and (check.exclusive or not check.required) else None
-    unable = {each.node for each in queue[1:] if not each.works and each.status is not excused}
-    if len({node, *(each.node for each in queue)} - unable) < 2:
-        yield f"{plan.unit} has no standby yet, so the loss of one host would stop it"
-    if check and (warning := false_match(check, [plan.unit], node)):
-        yield f"{plan.unit}: {warning}"
-    if status["failures_tolerated"] < 1:
-        yield (
-            f"the loss of one host would cost the cluster its quorum, and stop {plan.unit}:"
-            " the cluster needs at least three healthy voters"
-        )
-    if any(each["name"] == node and each.get("drained") for each in status["members"]):
-        yield f"{node} is drained, so any other host takes precedence: see `raftctl undrain`"
-
-
-def _about_settings(plan: Plan, found: Mapping[str, Any]) -> Iterator[str]:
-    margins, check = plan.settings.margins_for(plan.names), plan.settings.check
-    stop_s = round(margins.term_s - margins.kill_s, 2)
-    if not margins.only_addresses and margins.stop_s is None and stop_s < _MIN_STOP_S:
-        yield (
-            f"this TTL leaves {plan.unit} only {stop_s:g} s to stop in a network partition before"
-            " it is killed: omit --ttl for a service that stores data"
-        )
-    if check is not None and not check.runs_on_standbys(plan.names):
-        if margins.only_addresses:
-            yield "the check does not run on standbys: check localhost, not the floating address"
-        if check.required and found["check"] and not found["check"]["passes"]:
-            yield f"raftd stops and restarts {plan.unit} for as long as its check fails"
-
-
-def _next_step(found: Mapping[str, Any], status: Mapping[str, Any]) -> str:
-    if found["dry_run"] and found["changed"]:
-        return "run the command without --dry-run"
-    nodes = [each["node"] for each in found["hosts"]]
-    if others := sorted({each["name"] for each in status["members"]} - {*nodes, status["node"]}):
-        hosts = f"the other hosts that may take over: {', '.join(others)}"
-        if not found["disks"]:
-            return f"run the same command on {hosts}"
-        if len(nodes) < 2:
-            return "run the same command on the host that has the other copy of the disk"
-    name = ip_of(found["unit"]) or found["unit"].removesuffix(".service")
-    for each in found["hosts"][1:]:
-        if each["state"] == Status.WAITS:
-            return f"test a switchover with `raftctl units move {quote(name)} {each['node']}`"
-    return "verify the setup with `raftctl doctor`"
+def _pause(plan: Plan, stopped: Sequence[str], data: Sequence[str]) -> bool:
+    """Give the user time to cancel a change that could be a mistake. Return whether it is one."""
+    if ips := [ip_of(each) for each in stopped if each in plan.former]:
+        what = f"dropping {', '.join(ips)}"
+        advice = "To change only the options that you specify, use `raftctl units set`."
+    elif stopped and data:
+        what = f"stopping {plan.unit} on this host"
+        advice = f"Another host has its lock, and does not use the data in {', '.join(data)} here."
+    else:
+        return False
+    message = f"raftctl: {what} in {_PAUSE_S} s: press Ctrl-C to cancel. {advice}"
+    print(text.clean(message), file=sys.stderr)
+    time.sleep(_PAUSE_S)
+    return True

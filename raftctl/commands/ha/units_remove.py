@@ -7,15 +7,15 @@ from typing import Any
 
 import click
 
-from raftctl.commands.ha.units_add import report
+from raftctl.commands.ha.units_report import report
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.completion import complete_units
 from raftctl.parsing.options import Command, pass_session
 from raftd.ha.cluster import survey
-from raftd.ha.cluster.session import fetch_status
 from raftd.ha.provision import adding, own_files
+from raftd.ha.provision.existing import local_unit
 from raftd.ha.provision.plan import agent_unit
-from raftd.ha.provision.removing import Removal, local_unit
+from raftd.ha.provision.removing import Removal, cluster_status
 
 _EXAMPLES = """
 raftctl units remove 192.0.2.10
@@ -36,24 +36,25 @@ def remove(session: CommandSession, unit: str, dry_run: bool) -> None:
 
     A floating address first moves to a standby. Remove a service from its standbys first, or move
     it away with `raftctl units move`. The last host also deletes the cluster's records of UNIT.
+    The command needs a quorum, unless this host's node reports that it has been removed.
 
     The exit status is 6 in maintenance mode, on a service's holder that still has standbys, and if
     this host could afterwards start the service or its address beside another holder.
     """
     found: dict[str, Any] = {"unit": unit, "changed": False, "dry_run": dry_run}
     found |= {"deleted": [], "kept": [], "disabled": [], "remaining": [], "warnings": []}
-    survey.units(session)  # this fails without a quorum
+    status = cluster_status(session)
     with own_files.locked():
         if (name := local_unit(unit)) is None:
             report(session, found, [("Unchanged", f"{unit} is not set up on this host")], "")
             return
-        status = fetch_status(session)
         removal = Removal(session, status, name, adding.current_graph(name, may_reload=not dry_run))
         removal.check()
         warnings = [f"before another host runs {name}: {each}" for each in removal.risks()]
         if not dry_run:
             removal.apply()
-    queue = [each for each in survey.units(session).get(name, []) if each.node != status["node"]]
+    queue = survey.units(session).get(name, []) if removal.is_member else []
+    queue = [each for each in queue if each.node != status["node"]]
     warnings += [
         f"{each} was written or edited by hand: delete it if you no longer need it"
         for each in removal.kept
@@ -71,6 +72,8 @@ def remove(session: CommandSession, unit: str, dry_run: bool) -> None:
     step = ""
     if dry_run:
         step = "run the command without --dry-run"
+    elif not removal.is_member:
+        warnings.append(f"do not start {name} on this host while the cluster runs it")
     elif others := [*found["remaining"][1:], *removal.unreachable, *found["remaining"][:1]]:
         step = (
             f"to end the failover, run the same command on {', then '.join(dict.fromkeys(others))}"
@@ -81,4 +84,5 @@ def remove(session: CommandSession, unit: str, dry_run: bool) -> None:
         units = shlex.join([name, *removal.triggers])
         step = f"{name} is stopped. To run it without raftd: `systemctl enable --now {units}`"
     hosts = "; ".join(f"{each.node}: {each.state}" for each in queue)
-    report(session, found, [("Remaining", hosts or "no hosts")], step)
+    nobody = "no hosts" if removal.is_member else "unknown, because this node was removed"
+    report(session, found, [("Remaining", hosts or nobody)], step)

@@ -43,6 +43,9 @@ def show(session: CommandSession, unit: str) -> None:
     files, so you can check them before you enable raftd-elect@UNIT. If the agent would reject the
     set, or the cluster does not respond, the command prints the available information and then
     fails with the reason.
+
+    To repeat the setup on another host, copy the files in the "Copy" lines, and then run the
+    command in the "Setup" line.
     """
     name = survey.unit_named(session, unit)
     found: dict[str, Any] = {"unit": name, "hosts": None, "last_move": None, "preference": None}
@@ -84,6 +87,8 @@ def show(session: CommandSession, unit: str) -> None:
 
 def _on_this_host(name: str) -> tuple[dict[str, Any], Failure | None]:
     """Return the local set and its settings, and why an agent would reject it. Raises Failure."""
+    from raftd.ha.provision import existing  # noqa: PLC0415 - `raftctl units` does not need it
+
     files = Files(name)
     chosen = settings.load(name)
     fences, check, crashes = chosen.margins.fences, chosen.check, chosen.crashes
@@ -104,6 +109,8 @@ def _on_this_host(name: str) -> tuple[dict[str, Any], Failure | None]:
         "check": None if check is None else _check(check, names),
         "notify": chosen.notify or None,
         "notify_timeout_ms": round(chosen.notify_timeout_s * 1000),
+        "add_command": existing.add_command(name, members) if name in files.elected() else None,
+        "edited_files": existing.edited_files(name, graph, members),
     }
     return found, refusal
 
@@ -139,3 +146,6 @@ def _facts(found: dict[str, Any], preference: Preference) -> Iterator[tuple[str,
     if (move := found["last_move"]) and move["before"]:
         way = f"from {move['before']} to {move['node'] or 'no host yet'}"
         yield "Last move", f"{words.moment(move['time_ms'])} {way}: {move['reason']}"
+    if found["add_command"]:
+        yield from (("Copy", each) for each in found["edited_files"])
+        yield "Setup", found["add_command"]

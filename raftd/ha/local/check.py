@@ -6,11 +6,10 @@ Each probe runs in a separate process, so even a hanging name lookup cannot dela
 from __future__ import annotations
 
 import json
-import re
 from dataclasses import asdict, dataclass
 
 from raftd.ha.base.text import clean, cut
-from raftd.ha.local.command import Command
+from raftd.ha.local.command import Command, redacted
 from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
 from raftd.ha.local.probes import probe
@@ -21,10 +20,6 @@ _STALE_S = 15.0
 """A saved state is ignored if its next result has been overdue for this long."""
 _FIRST_INTERVAL_S = 0.5
 """The longest probe interval in the grace period, so that a long interval does not delay a move."""
-_CREDENTIAL = (
-    r"""(?:[:=]|[&;]\b|\s-p|(?:\s-[apwP]|--pass\w*|Bearer|Basic)\s)\s*['"]?([^\s'"@:=/&;]{4,})"""
-)
-"""Finds the parts of a command that could be a password."""
 
 
 @dataclass
@@ -155,8 +150,7 @@ class Check:
 
     def _log(self, message: str, output: str) -> None:
         """Log the end of a command's output. It may be secret, so only the journal receives it."""
-        for secret in sorted(re.findall(_CREDENTIAL, self.settings.target), key=len)[::-1]:
-            output = output.replace(secret, "***")
+        output = redacted(output, self.settings.target)
         lines = [cut(clean(each[:1000]), 200, "...") for each in output.rsplit("\n", 3)[-3:]]
         self._host.log(f"{message}: {' | '.join(lines)}" if output else message)
 

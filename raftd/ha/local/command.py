@@ -7,12 +7,17 @@ from __future__ import annotations
 
 import os
 import pwd
+import re
 import signal
 import warnings  # noqa: F401 - os.execvp would import it in each child
 from collections.abc import Callable
 from contextlib import suppress
 
 _MAX_BYTES = 1 << 24
+_CREDENTIAL = (
+    r"""(?:[:=]|[&;]\b|\s-p|(?:\s-[apwP]|--pass\w*|Bearer|Basic)\s)\s*['"]?([^\s'"@:=/&;]{4,})"""
+)
+"""Finds the parts of a command that could be a password."""
 _killed: list[int] = []
 """Killed children that have not been reaped. One that is blocked on a disk may be slow to exit."""
 
@@ -123,6 +128,28 @@ def execute_shell(script: str, **variables: str) -> None:
         variables["HOME"] = pwd.getpwuid(os.geteuid()).pw_dir
     words = ["sh", "-c", 'eval "unset RAFTD_SCRIPT; $RAFTD_SCRIPT"']
     os.execve("/bin/sh", words, variables)  # noqa: S606
+
+
+def redacted(output: str, script: str) -> str:
+    """Return a script's output without those parts of the script that could be a password."""
+    for secret in sorted(re.findall(_CREDENTIAL, script), key=len)[::-1]:
+        output = output.replace(secret, "***")
+    return output
+
+
+def execute_redacted(script: str, **variables: str) -> None:
+    """Like `execute_shell`, but another process redacts the output for as long as there is any."""
+    if re.search(_CREDENTIAL, script):
+        source, sink = os.pipe()
+        if not os.fork():
+            os.close(sink)
+            with os.fdopen(source, errors="replace") as lines:
+                while line := lines.readline(_MAX_BYTES):
+                    os.write(1, redacted(line, script).encode())
+            return
+        os.dup2(sink, 1)
+        os.dup2(sink, 2)
+    execute_shell(script, **variables)
 
 
 def _file_in_memory() -> int:

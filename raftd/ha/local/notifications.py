@@ -10,7 +10,7 @@ import json
 from functools import partial
 from typing import NamedTuple
 
-from raftd.ha.local.command import Command, execute_shell
+from raftd.ha.local.command import Command, execute_redacted
 from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
 from raftd.ha.local.settings import Settings
@@ -80,7 +80,7 @@ class Notifications:
             self._finish(command, f"killed after {timeout_s:g} s")
         if self._command is None and self.is_busy:
             work = partial(
-                execute_shell,
+                execute_redacted,
                 self._settings.notify,
                 RAFTD_EVENT=self._state.pending[0],
                 RAFTD_UNIT=self._unit,

@@ -1,7 +1,8 @@
-"""Applies the plan of `raftctl units add`, and observes the result. Functions raise Failure."""
+"""Applies the plan of `raftctl units add` or `set`, and observes the result. Raises Failure."""
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import time
@@ -10,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from raftd.ha.base.background import IO_TIMEOUT_S
-from raftd.ha.base.failure import Failure, refuse
+from raftd.ha.base.failure import Failure
 from raftd.ha.base.programs import JOB_S, ProgramFailed, run
 from raftd.ha.cluster import survey
 from raftd.ha.cluster.keys import below
@@ -18,13 +19,13 @@ from raftd.ha.cluster.session import Session
 from raftd.ha.local.files import Files
 from raftd.ha.local.probes import probe
 from raftd.ha.local.settings import are_addresses
-from raftd.ha.provision.conflicts import in_child
+from raftd.ha.provision.conflicts import in_child, locks
 from raftd.ha.provision.own_files import OwnFiles
 from raftd.ha.provision.plan import Plan, agent_unit
 from raftd.ha.systemd.local_data import directories
 from raftd.ha.systemd.processes import Groups
 from raftd.ha.systemd.unit import ip_of, query
-from raftd.ha.systemd.unit_set import Graph, mount_users
+from raftd.ha.systemd.unit_set import Graph, lock_names, mount_users
 from raftd.workloads import agents
 from raftd.workloads.disks import SYNCING
 from raftd.workloads.keys import report_of
@@ -73,19 +74,22 @@ def apply(plan: Plan, graph: Graph, *, is_standby: bool) -> None:
             own.delete(path)
         _disable(plan.disables, own.target.parent)
         systemctl("daemon-reload")
+        if plan.has_agent:
+            _stop_former_addresses(plan)
+            systemctl("reload", "--", agent)
+            return
+        stop(plan.former)
+        _save_set(plan, graph, without=plan.former)
         if plan.starts_agent:
             if is_standby:  # the agent would allow only the time of an emergency stop
                 stop([each.name for each in plan.members if each.role != "mount"])
             _start_agent(agent)
-        else:
-            _stop_former_addresses(plan)
-            systemctl("reload", "--", agent)
 
 
-def _save_set(plan: Plan, graph: Graph) -> None:
+def _save_set(plan: Plan, graph: Graph, without: Sequence[str] = ()) -> None:
     """Save the present and future members, so that the next reload of systemd guards them all."""
     files = Files(plan.unit)
-    former = [each for each in files.members() if each.name not in plan.names]
+    former = [each for each in files.members() if each.name not in {*plan.names, *without}]
     try:
         for _ in polls():
             if files.save([*plan.members, *former], files.other_sets()):
@@ -159,16 +163,6 @@ def try_check(plan: Plan) -> str | None:
     return f"exit status {status}" if check.kind == "command" or not output else output.strip()
 
 
-def protect_running_set(plan: Plan, failure: str) -> None:
-    """Refuse a new check that fails if the agent would stop the set for it. It may be mistyped."""
-    is_new = plan.starts_agent or OwnFiles(plan.unit).settings in plan.writes
-    if is_new and plan.settings.check and not plan.settings.check.runs_on_standbys(plan.names):
-        refuse(
-            f"the check fails ({failure}), so raftd would stop {plan.unit}, which is running:"
-            " correct the check or the service, or use --force"
-        )
-
-
 def _is_up(plan: Plan, mentioned_in: str) -> bool:
     """Return whether the elected unit is active, with the addresses that a text mentions."""
     addresses = [each for each in plan.names if ip_of(each) and ip_of(each) in mentioned_in]
@@ -194,10 +188,15 @@ def holders_data(session: Session, plan: Plan, holder: Candidate, node: str) -> 
         scans = (local_data(plan) for _ in polls(1.0 if plan.starts_agent else 0.1))
         if found := next(filter(None, scans), None):
             return found
+    return [*report(session, plan.unit, holder).local_data]
+
+
+def report(session: Session, name: str, host: Candidate) -> agents.Report:
+    """Return the report of an agent, or an empty one if it is unknown."""
     with suppress(Failure):
-        report = below(session, report_of(plan.unit, holder.lease), {"stale": True})
-        return [*agents.decode(report.get("", "")).local_data]
-    return []
+        found = below(session, report_of(name, host.lease), {"stale": True})
+        return agents.decode(found.get("", ""))
+    return agents.Report()
 
 
 def is_syncing(plan: Plan) -> bool:
@@ -216,6 +215,8 @@ def settle(session: Session, plan: Plan, node: str) -> list[Candidate]:
         own = next((each for each in queue if each.node == node), None)
         if own is None or (own.status is Status.UNFIT and elapsed_s < _FIRST_PROBE_S):
             continue
+        if plan.has_agent and not _has_adopted(session, plan, own):
+            continue
         if own.cannot_start and plan.disks and not is_syncing(plan):
             continue  # just after an import, the hosts have yet to reconnect
         if own is not queue[0] or own.status not in {Status.WAITS, Status.RUNS}:
@@ -223,3 +224,14 @@ def settle(session: Session, plan: Plan, node: str) -> list[Candidate]:
         if own.status is Status.RUNS and _is_up(plan, " ".join(plan.names)):
             break
     return queue
+
+
+def _has_adopted(session: Session, plan: Plan, own: Candidate) -> bool:
+    """Return whether the agent uses the new settings, and another set may take former addresses."""
+    with suppress(Failure, ValueError):
+        used = [n for n, queue in locks(session).items() if queue[0].lease == own.lease]
+        used += report(session, plan.unit, own).units
+        former = {lock for each in plan.former for lock in lock_names(each)}
+        is_free = former.difference(*map(lock_names, plan.names)).isdisjoint(used)
+        return is_free and json.loads(Files(plan.unit).state("settings")) == plan.table
+    return False

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import socket
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import closing, suppress
 from shlex import quote
 from typing import Any
@@ -31,9 +31,11 @@ from raftd.ha.local.files import Files
 from raftd.ha.provision.plan import Plan, agent_unit, check_overlap
 from raftd.ha.provision.request import wanted_by
 from raftd.ha.systemd.unit import ADDRESS, ip_of, unescaped
-from raftd.ha.systemd.unit_set import disks_in, lock_names
+from raftd.ha.systemd.unit_set import disks_in, lock_names, other_locks
 from raftd.workloads import agents, disk_users, services
 from raftd.workloads.keys import AGENTS, disks_of
+from raftd.workloads.services import Candidate
+from raftd.workloads.status import Status
 
 _RESOLVE_S = 2.0
 
@@ -49,7 +51,8 @@ def check(session: Session, status: Mapping[str, Any], plan: Plan, *, probes: bo
     for key, value in below(session, AGENTS).items():
         taken += [(key.rpartition("/")[0], each) for each in agents.decode(value).units]
     check_overlap(plan.names, [each for each in taken if each[0] != name])
-    known = [] if plan.starts_agent else [each.name for each in files.members()]
+    check_locks(plan, locks(session))
+    known = [each.name for each in files.members()] if plan.has_agent else []
     if new := [each for each in plan.names if ip_of(each) and each not in known]:
         _check_members(status, set(map(ip_of, new)))
         places = {each: _place(each) for each in new}
@@ -57,6 +60,25 @@ def check(session: Session, status: Mapping[str, Any], plan: Plan, *, probes: bo
             _check_unused(session, places)
     _check_node_choice(name)
     _check_lease(session, plan)
+
+
+def locks(session: Session) -> dict[str, list[Candidate]]:
+    """Return the queue for each lock, including those of the sets' further units."""
+    reply = session.call(f"{LEASES}.Locks", {"timeout_ms": session.timeout_ms})
+    return services.by_unit(reply["claims"])
+
+
+def check_locks(plan: Plan, queues: Mapping[str, Sequence[Candidate]]) -> None:
+    """Refuse a unit whose lock another set holds, because the agent would stop the whole set."""
+    for lock in sorted({plan.unit, *other_locks(plan.members)} & queues.keys()):
+        holder = queues[lock][0]
+        root = holder.state.removeprefix(Status.PART) if holder.status is Status.PART else lock
+        if root != plan.unit:
+            refuse(
+                f"{root} on {holder.node} holds the lock of {ip_of(f'{lock}.service') or lock}:"
+                " take it out of that set and stop it there. If the lock remains, run"
+                f" `raftctl units move {quote(root)} NODE`"
+            )
 
 
 def _check_members(status: Mapping[str, Any], ips: Collection[str]) -> None:
@@ -90,8 +112,8 @@ def _check_unused(session: Session, places: Mapping[str, Place]) -> None:
     again after the probe, because another host may be running the same command."""
 
     def unclaimed(units: Collection[str]) -> list[str]:
-        claims = session.call(f"{LEASES}.Locks", {"timeout_ms": session.timeout_ms})["claims"]
-        return [each for each in units if lock_names(each).isdisjoint(services.by_unit(claims))]
+        claimed = locks(session)
+        return [each for each in units if lock_names(each).isdisjoint(claimed)]
 
     try:
         owners = probe.owners([places[each] for each in unclaimed(places)])

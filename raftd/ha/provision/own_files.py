@@ -8,6 +8,7 @@
 
 Each file in /etc begins with two comment lines, which have NAME and a checksum of the other lines.
 Any other file, including one that has been edited, belongs to the administrator.
+debian/raftd.postrm also reads and writes this format.
 """
 
 from __future__ import annotations
@@ -52,6 +53,10 @@ class OwnFiles:
         bodies = {path: text.split("\n", 2)[-1] for path, text in texts.items()}
         return {path: body for path, body in bodies.items() if texts[path] == self._signed(body)}
 
+    def listed(self, path: Path) -> list[str]:
+        """Return the addresses and triggers that an unedited file starts."""
+        return re.findall(r"(?m)^(?:Requires|Wants)=(.+)", self.found().get(path, ""))
+
     def is_foreign(self, path: Path) -> bool:
         return os.path.lexists(path) and path not in self.found()
 
@@ -69,8 +74,8 @@ class OwnFiles:
         return found
 
     def write(self, path: Path, body: str) -> None:
-        """Replace a file atomically and durably. Only root can read a check's command or query."""
-        is_secret = re.search(r"(?m)^(command =|http = .*\?)", body) is not None
+        """Replace a file atomically and durably. Only root can read a command or a query."""
+        is_secret = re.search(r"(?m)^(command =|notify =|http = .*\?)", body) is not None
         mode = 0o600 if is_secret else 0o644
         try:
             if not path.parent.is_dir():
@@ -121,7 +126,9 @@ def as_toml(table: Mapping[str, Any]) -> str:
 def locked() -> Iterator[None]:
     """Let one command at a time change this host's sets. Raises Failure."""
     if os.geteuid() != 0:
-        raise Failure("only root can add and remove units: use sudo", ExitCode.NOT_PERMITTED)
+        raise Failure(
+            "only root can add, change and remove units: use sudo", ExitCode.NOT_PERMITTED
+        )
     directory = Path(f"{files.TOP}/run/raftd-elect")
     directory.mkdir(0o755, parents=True, exist_ok=True)
     give_up_at = time.monotonic() + _LOCK_S
@@ -133,6 +140,6 @@ def locked() -> Iterator[None]:
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 break
             if time.monotonic() >= give_up_at:
-                refuse("another `raftctl units add` or `remove` is running here: try again later")
+                refuse("another `raftctl units` command is changing this host: try again later")
             time.sleep(0.1)
         yield

@@ -6,19 +6,21 @@ has its future dependencies.
 
 from __future__ import annotations
 
+import json
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from shlex import quote
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from raftd.ha.base.failure import refuse
+from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.local import settings
 from raftd.ha.local.admission import enabled_units, unsaved_sets, validate_set, wrapper_of
 from raftd.ha.local.files import Files
 from raftd.ha.local.settings import Settings
 from raftd.ha.provision.own_files import OwnFiles, as_toml
-from raftd.ha.provision.request import Request
+from raftd.ha.provision.request import OPTIONS, Request
 from raftd.ha.systemd.unit import AGENT, DISK, TRIGGERS, check_loaded, ip_of
 from raftd.ha.systemd.unit_set import Graph, SetUnit, lock_names
 
@@ -36,6 +38,13 @@ class Plan(NamedTuple):
     starts_agent: bool
     is_unfinished: bool
     """An earlier command was interrupted."""
+    has_agent: bool
+    """The agent is running."""
+    table: Mapping[str, Any]
+    """The future contents of the settings file."""
+    old_table: Mapping[str, Any]
+    former: list[str]
+    """The raftd-address@ services that leave the set."""
 
     @property
     def names(self) -> list[str]:
@@ -49,7 +58,7 @@ class Plan(NamedTuple):
     @property
     def changes(self) -> bool:
         steps = (self.writes, self.deletes, self.disables, self.enables_agent, self.starts_agent)
-        return any(steps) or self.is_unfinished
+        return any(steps) or self.is_unfinished or bool(self.former)
 
 
 def agent_unit(name: str) -> str:
@@ -62,9 +71,9 @@ def make(request: Request, graph: Graph) -> Plan:
     present, agent = own.found(), graph[agent_unit(name)]
     _check_unit(request, graph, own)
     check_loaded(agent_unit(name), agent.load)
-    chosen = _settings(request, own)
+    chosen = settings.from_table(table := _table(request, own))
     path = own.target if request.is_group else own.drop_in(name)
-    listed = re.findall(r"(?m)^(?:Requires|Wants)=(.+)", present.get(path, ""))
+    listed = own.listed(path)
     only_ours = {a for a in listed if ip_of(a) and name not in own.other_starters(a).values()}
     pulls = set(graph[name].pulls) - only_ours
     addresses = [each for each in request.addresses if each not in pulls or each in listed]
@@ -86,6 +95,8 @@ def make(request: Request, graph: Graph) -> Plan:
         for part in _listeners(graph, members, addresses):
             wanted[own.drop_in(part)] = _section(After=addresses)
         _add_disks(request, graph, members, wanted)
+    if own.is_foreign(path):  # the drop-ins of the parts were derived from its former contents
+        wanted = present | {each: body for each, body in wanted.items() if body or each == path}
     wanted[own.settings] = as_toml(request.table)
     kept = [each for each in wanted if own.is_foreign(each)]
     if path in kept and (missing := sorted({*addresses, *triggers} - pulls)):
@@ -102,9 +113,33 @@ def make(request: Request, graph: Graph) -> Plan:
         kept=kept,
         disables=disables,
         enables_agent=not files.is_enabled(),
-        starts_agent=not agent.is_active,
+        starts_agent=not agent.is_active and request.removed is None,
         is_unfinished=own.pending.exists(),
+        has_agent=agent.is_active,
+        table=table,
+        old_table=_old_table(name, own),
+        former=_former(request, graph, listed, members),
     )
+
+
+def _former(
+    request: Request, graph: Graph, listed: Sequence[str], members: Sequence[SetUnit]
+) -> list[str]:
+    """Return the addresses that leave the set. `set` drops only those that it was asked to."""
+    name, files, names = request.unit, Files(request.unit), {each.name for each in members}
+    taken = {m.name for each in files.other_sets().values() for m in each if m.starts}
+    running = {m.name for m in files.members() if ip_of(m.name) and not graph[m.name].has_ended}
+    former = sorted({*filter(ip_of, listed), *running} - names - taken)
+    if request.removed is not None:
+        for each in (n for n in names if ip_of(n) in request.removed):
+            paths = " and ".join(map(str, OwnFiles(name).other_starters(each)))
+            _refuse_foreign(paths or "a unit file", f"starts {ip_of(each)}")
+        for ip in set(map(ip_of, former)) - {*request.removed, *map(ip_of, names)}:
+            refuse(
+                f"{ip} is in use, but is missing from the files of {name}: also specify it with"
+                " --address or --remove-address"
+            )
+    return former
 
 
 def _add_disks(
@@ -143,30 +178,53 @@ def _check_unit(request: Request, graph: Graph, own: OwnFiles) -> None:
             )
         return
     if own.target in own.found():
-        refuse(f"{name} is a group of addresses: specify all of its addresses, and --name {name}")
+        refuse(
+            f"{name} is a group of addresses: use `raftctl units set`, or specify all of its"
+            f" addresses and --name {name}"
+        )
     if (real := graph.real_name(name)) != name:
         refuse(f"{name} is an alias: run the command with {real} instead")
     check_loaded(name, graph[name].load)
 
 
-def _settings(request: Request, own: OwnFiles) -> Settings:
+def _table(request: Request, own: OwnFiles) -> Mapping[str, Any]:
     """Return the future settings. An administrator's file applies if it satisfies the options."""
-    wanted = settings.from_table(request.table)
     if not own.is_foreign(own.settings):
-        return wanted
-    found, units = settings.load(request.unit), [request.unit, *request.addresses]
-    if "ttl" in request.table and found.margins_for(units).ttl_s != wanted.margins.ttl_s:
-        _refuse_foreign(own.settings, "has another ttl")
-    checks = {c and (c.kind, c.target, c.exclusive) for c in (wanted.check, found.check)}
-    if wanted.check is not None and len(checks) > 1:
-        _refuse_foreign(own.settings, "does not have this check")
+        return request.table
+    table, units = settings.read(request.unit), [request.unit, *request.addresses]
+    found, wanted = (_effects(each, units) for each in (table, request.table))
+    for key in request.given:
+        if found.get(key) != wanted.get(key):
+            _refuse_foreign(own.settings, f"has another value for {OPTIONS[key]}")
+    return table
+
+
+def _effects(table: Mapping[str, Any], units: Collection[str]) -> dict[str, object]:
+    """Return the effective value of each setting that has an option."""
+    chosen = settings.from_table(table)
+    margins, check = chosen.margins_for(units), chosen.check
+    found: dict[str, object] = {"ttl": margins.ttl_s, "stop_time": margins.stop_s}
+    found |= {"fence": margins.fences, "notify": chosen.notify}
+    if check is not None:
+        found |= {check.kind: (check.target, check.exclusive), "exclusive": check.exclusive}
+        found["grace"] = ("grace" in table["check"], check.grace_s)
     return found
 
 
-def _refuse_foreign(path: Path, difference: str) -> None:
+def _old_table(name: str, own: OwnFiles) -> Mapping[str, Any]:
+    """Return the present settings. The agent may still use those of an edited or deleted file."""
+    if own.settings not in own.found():
+        with suppress(ValueError):
+            return dict(json.loads(Files(name).state("settings")))
+    with suppress(Failure):
+        return settings.read(name)
+    return {}
+
+
+def _refuse_foreign(path: Path | str, difference: str) -> None:
     refuse(
         f"{path} {difference}, and raftctl does not overwrite a file that was written or edited by"
-        " hand: edit the file, move it away, or omit the option"
+        " hand: edit the file, omit the option, or move the file away and run `raftctl units add`"
     )
 
 
@@ -201,10 +259,13 @@ def check_overlap(names: Collection[str], taken: Collection[tuple[str, str]]) ->
     for root, member in taken:
         for name in names:
             if name.endswith(".service") and lock_names(name) & lock_names(member):
+                step = f"remove {quote(root)}"
+                if ip_of(member) and member != root:
+                    step = f"set {quote(root)} --remove-address {ip_of(member)}"
                 refuse(
                     f"{ip_of(name) or name} already fails over with {root}: use the same service,"
                     " name, prefix length and interface as that set, or first run"
-                    f" `raftctl units remove {quote(root)}` on its hosts"
+                    f" `raftctl units {step}` on its hosts"
                 )
 
 

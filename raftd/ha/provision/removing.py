@@ -4,53 +4,43 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from pathlib import Path
 from shlex import quote
 from typing import Any
 
 from raftd.client import calls
 from raftd.client.values import Put, Txn
+from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.cluster import survey
 from raftd.ha.cluster.keys import below
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.session import Session, fetch_status
 from raftd.ha.cluster.survey import Survey
 from raftd.ha.local import settings
 from raftd.ha.local.files import Files
-from raftd.ha.provision import request
 from raftd.ha.provision.adding import polls, stop, systemctl
 from raftd.ha.provision.own_files import OwnFiles
 from raftd.ha.provision.plan import agent_unit
-from raftd.ha.systemd.unit import TRIGGERS, elected_name, ip_of
+from raftd.ha.systemd.unit import TRIGGERS, ip_of
 from raftd.ha.systemd.unit_set import Graph, discover
 from raftd.workloads.keys import HOLDS, MOVES
 from raftd.workloads.status import Status
 
+_NOTICE_S = 8.0
+"""A removed node may learn of its removal only when it misses the leader and asks the others."""
 
-def local_unit(word: str) -> str | None:
-    """Return the elected unit of this host that `word` means, or None if there is none."""
-    files = Files("")
-    known = files.elected() | {each.stem for each in OwnFiles("").pending.parent.glob("*.pending")}
-    if request.is_address(word):
-        ip, _, interface = request.address_parts(word)
-        stems = [each.stem for each in Path(settings.DIRECTORY).glob("*.toml")]
-        names = {*known, *(f"{each}.service" for each in stems)}
-        meant = sorted(each for each in names if ip_of(each) == ip)
-        meant = [each for each in meant if request.address_parts(each)[2] == interface] or meant
-    else:
-        ip, meant = "", [request.unit_name(word), elected_name(f"{word}.target")]
-    found = [name for name in meant if name in known or OwnFiles(name).found()]
-    if len(found) > 1:
-        if exact := {word, f"{word}.service"}.intersection(found if ip else ()):
-            return exact.pop()
-        refuse(f"{word} could mean {' or '.join(found)}: specify one of these units")
-    for root in () if found else sorted(known):
-        if any(ip_of(m.name) == ip if ip else m.name in meant for m in files.members(root)):
-            refuse(
-                f"{word} fails over with {root}: run `raftctl units remove {quote(root)}` to remove"
-                f" the whole set{', or repeat `raftctl units add` without the address' * bool(ip)}"
-            )
-    return next(iter(found), None)
+
+def cluster_status(session: Session) -> dict[str, Any]:
+    """Return the status if the cluster has a quorum, or if this node has been removed from it."""
+    try:
+        survey.units(session)
+    except Failure as failure:
+        if failure.code in {ExitCode.NO_QUORUM, ExitCode.REFUSED}:
+            session.close()  # a response may still be in flight
+            for _ in polls(_NOTICE_S):
+                if (status := fetch_status(session)).get("removed"):
+                    return status
+        raise
+    return fetch_status(session)
 
 
 class Removal:
@@ -62,7 +52,9 @@ class Removal:
         self._session, self._name, self._graph = session, name, graph
         self._node: str = status["node"]
         self._files, self._own = Files(name), OwnFiles(name)
-        self.unreachable = [each["name"] for each in status["members"] if not each["reachable"]]
+        self.is_member = not status.get("removed")
+        members = status["members"] if self.is_member else ()
+        self.unreachable = [each["name"] for each in members if not each["reachable"]]
         """The members that may have an agent although they are not in the queue."""
         taken = {m.name for members in self._files.other_sets().values() for m in members}
         self._members = [m.name for m in discover(graph, name, taken) if m.name not in taken]
@@ -76,7 +68,18 @@ class Removal:
 
     def check(self) -> None:
         """Refuse if the removal would be unsafe, or would cause a needless outage."""
-        name, found = self._name, Survey(self._session)
+        name = self._name
+        if not self.is_member:
+            if self._files.hold():
+                refuse(
+                    f"{name} is in maintenance mode on this removed host: stop"
+                    f" {' and '.join((agent_unit(name), *self._members))}, and delete"
+                    f" /etc/raftd/elected/{name}.hold. Then run `raftctl units resume --force"
+                    f" {quote(name)}` on a member"
+                )
+            self._check_risks(["the cluster"])
+            return
+        found = Survey(self._session)
         if self._files.hold() or found.is_held(name) or name in below(self._session, HOLDS):
             refuse(f"{name} is in maintenance mode: first run `raftctl units resume {quote(name)}`")
         others = self._others(found)
@@ -91,7 +94,11 @@ class Removal:
                 )
             if found.units[name][0].status.is_running and not self._has_successor(found):
                 refuse(f"no standby can take {name} over: repair one (`raftctl units`), or {first}")
-        if (rivals := others or self.unreachable) and (risks := list(self.risks())):
+        self._check_risks(others or self.unreachable)
+
+    def _check_risks(self, rivals: list[str]) -> None:
+        name = self._name
+        if rivals and (risks := list(self.risks())):
             refuse(
                 f"without its agent, this host could run {name} beside {' or '.join(rivals)}:"
                 f" {'; '.join(risks)}"
@@ -133,7 +140,7 @@ class Removal:
     def apply(self) -> None:
         """Stop the set. It stays guarded until no service of it can start an address any more."""
         name, own, agent = self._name, self._own, agent_unit(self._name)
-        if not self.is_service:
+        if self.is_member and not self.is_service:
             self._hand_over()
         agents = [agent, agent.removesuffix(".service")] if name.endswith(".target") else [agent]
         with own.changing():
@@ -151,7 +158,8 @@ class Removal:
             systemctl("daemon-reload")
             with suppress(Failure):  # systemd has already unloaded the units that did not fail
                 systemctl("reset-failed", "--", agent, *filter(ip_of, self._members))
-            self._forget_if_last()
+            if self.is_member:
+                self._forget_if_last()
 
     def _hand_over(self) -> None:
         """Move the addresses while this host can still take them back. A drained or ineligible

@@ -1,12 +1,14 @@
-"""`Request`: the arguments of `raftctl units add`. All functions raise Failure for invalid ones."""
+"""`Request`: the arguments of `raftctl units add` and `set`. Invalid ones raise Failure."""
 
 from __future__ import annotations
 
 import ipaddress
 import re
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple, NoReturn
 
+from raftd import quantities
 from raftd.ha.address.errors import AddressError
 from raftd.ha.address.name import Wanted, parse
 from raftd.ha.base.exit_codes import ExitCode
@@ -17,8 +19,21 @@ from raftd.ha.systemd.unit import ADDRESS, elected_name, ip_of, unescaped
 
 _MAX_NAME_LENGTH = 200
 """The names of the agent and its files are longer, and must not exceed 255 bytes."""
-_MAX_CHECK_LENGTH = 8000
-_CHECK_OPTIONS = {"http": "--check", "tcp": "--check-tcp", "command": "--check-command"}
+_MAX_TEXT_LENGTH = 8000
+OPTIONS = {
+    "ttl": "--ttl",
+    "stop_time": "--stop-time",
+    "fence": "--fence",
+    "notify": "--notify",
+    "http": "--check",
+    "tcp": "--check-tcp",
+    "command": "--check-command",
+    "exclusive": "--exclusive",
+    "grace": "--check-grace",
+}
+"""The option for each setting."""
+KINDS = ("http", "tcp", "command")
+_TIMES = ("ttl", "stop_time", "grace")
 
 
 class Request(NamedTuple):
@@ -32,6 +47,10 @@ class Request(NamedTuple):
     """The contents of the settings file."""
     disks: tuple[Copy, ...] = ()
     """This host's copies of the replicated disks that the service should need."""
+    given: Collection[str] = ()
+    """The settings that options have set or cleared. An administrator's file must agree on them."""
+    removed: Collection[str] | None = None
+    """The IP addresses that `set` removes. None for `add`, which removes whatever is omitted."""
 
 
 def for_units(
@@ -39,12 +58,7 @@ def for_units(
 ) -> Request:
     """Return the request for at most one service and any number of addresses."""
     services = [each for each in words if not is_address(each)]
-    texts = [*filter(is_address, words), *addresses]
-    units = tuple(sorted({_address_unit(each, interface) for each in texts}))
-    if len(set(map(ip_of, units))) < len(units):
-        _invalid("an address is given twice, with different prefix lengths or interfaces: keep one")
-    if interface is not None and not units:
-        _invalid("--interface applies to floating addresses: also specify --address")
+    units = address_units([*filter(is_address, words), *addresses], interface)
     if len(services) > 1:
         _invalid("specify one service, or a target that groups several. Quote a check's command")
     if services:
@@ -63,29 +77,65 @@ def for_units(
     return Request(units[0])
 
 
-def with_settings(
-    request: Request, ttl: str | None, checks: Mapping[str, str | None], *, exclusive: bool
-) -> Request:
-    """Add the settings to a request. `checks` has the value of the option for each kind."""
-    table: dict[str, Any] = {}
-    if ttl is not None:
-        table["ttl"] = f"{_parsed('--ttl', {'ttl': ttl}).margins.ttl_s:g}s"
-    given = {kind: target for kind, target in checks.items() if target is not None}
-    if len(given) > 1 or (exclusive and not given):
+def address_units(texts: Sequence[str], interface: str | None) -> tuple[str, ...]:
+    units = tuple(sorted({_address_unit(each, interface) for each in texts}))
+    if len(set(map(ip_of, units))) < len(units):
+        _invalid("an address is given twice, with different prefix lengths or interfaces: keep one")
+    if interface is not None and not units:
+        _invalid("--interface applies to floating addresses: also specify --address")
+    return units
+
+
+def flat(table: Mapping[str, Any]) -> dict[str, Any]:
+    """Return all settings of a file, including those of its [check] section."""
+    return {key: table[key] for key in table if key != "check"} | dict(table.get("check", {}))
+
+
+def with_settings(request: Request, options: Mapping[str, Any]) -> Request:
+    """Apply the command's options to the request's settings. None means that one is omitted."""
+    given = {key: _value(key, options[key]) for key in OPTIONS if options.get(key) is not None}
+    for name, keys in (("notify", ["notify"]), ("check", [*KINDS, "exclusive", "grace"])):
+        if options.get(f"no_{name}"):
+            for key in given.keys() & keys:
+                _invalid(f"{OPTIONS[key]} contradicts --no-{name}: omit one of them")
+            given |= dict.fromkeys(keys, False)
+    old = flat(request.table)
+    if given.keys() & KINDS:
+        old |= dict.fromkeys(KINDS, False)
+    values = {key: each for key, each in (old | given).items() if each is not False}
+    table = {key: values[key] for key in settings.NAMES if key in values}
+    check = {key: values[key] for key in KINDS if key in values}
+    if len(check) > 1 or (not check and values.keys() & {"exclusive", "grace"}):
         _invalid("specify exactly one of --check, --check-tcp and --check-command")
-    for kind, target in given.items():
-        option = _CHECK_OPTIONS[kind]
-        if len(target) > _MAX_CHECK_LENGTH or re.search("[\ud800-\udfff]", target):
-            _invalid(f"{option} must be UTF-8 text of at most {_MAX_CHECK_LENGTH} characters")
-        check: dict[str, Any] = {kind: target}
+    if check:
         if request.is_group or ip_of(request.unit):
             check |= {"interval": "1s", "failures": 2}
-            check |= {"exclusive": True} if exclusive else {"required": False}
-        elif exclusive:  # the check must choose the host before the service starts
+            check |= {"exclusive": True} if "exclusive" in values else {"required": False}
+        elif "exclusive" in values:  # the check must choose the host before the service starts
             check |= {"exclusive": True, "standby": True}
-        table["check"] = check
-        _parsed(option, table)
-    return request._replace(table=table)
+        table["check"] = check | ({"grace": values["grace"]} if "grace" in values else {})
+    try:
+        settings.from_table(table)
+    except ValueError as error:
+        named = re.sub(r"\b(ttl|stop_time|grace)\b|^\w+", _as_option, str(error))
+        _invalid(named.replace("fence = true", "--fence"))
+    return request._replace(table=table, given=tuple(given))
+
+
+def _as_option(word: re.Match[str]) -> str:
+    return OPTIONS.get(word[0], word[0])
+
+
+def _value(key: str, value: str | bool) -> str | bool:
+    """Return an option's value for the settings file, or False for the default."""
+    if isinstance(value, bool):
+        return value
+    if len(value) > _MAX_TEXT_LENGTH or re.search("[\ud800-\udfff]", value):
+        _invalid(f"{OPTIONS[key]} must be UTF-8 text of at most {_MAX_TEXT_LENGTH} characters")
+    if key in _TIMES:
+        with suppress(ValueError):  # the validation of the whole file reports it
+            return value != "default" and f"{round(quantities.duration_s(value), 3):.12g}s"
+    return value
 
 
 def with_disks(request: Request, names: Collection[str], known: Collection[str]) -> Request:
@@ -153,13 +203,6 @@ def _address_unit(word: str, default_interface: str | None) -> str:
         )
     wanted_by(unit := unit_name(f"{ADDRESS}{instance}.service"))
     return unit
-
-
-def _parsed(option: str, table: Mapping[str, Any]) -> settings.Settings:
-    try:
-        return settings.from_table(table)
-    except ValueError as error:
-        _invalid(f"invalid {option}: {error}")
 
 
 def _invalid(message: str) -> NoReturn:

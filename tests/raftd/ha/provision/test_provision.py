@@ -10,10 +10,10 @@ from hypothesis import strategies as st
 
 from raftd.ha.base.failure import Failure
 from raftd.ha.disk import copy as copies
-from raftd.ha.local import files, settings
+from raftd.ha.local import settings
 from raftd.ha.provision import plan, request
+from raftd.ha.provision.existing import local_unit
 from raftd.ha.provision.own_files import OwnFiles, as_toml
-from raftd.ha.provision.removing import local_unit
 from tests.raftd.ha.disk_host import RECORD
 from tests.raftd.ha.local.test_sets import APP, BOOT, IP, IP_ETH1, graph
 
@@ -21,16 +21,9 @@ DISK, MOUNT, PART = "raftd-disk@shop.service", "srv-shop.mount", "app@main.servi
 WRAPPER = (f"{MOUNT} pulls {DISK}", f"{APP} pulls {PART}", f"{PART} part_of {APP}")
 
 
-@pytest.fixture
-def own(tmp_path, monkeypatch):
-    monkeypatch.setattr(files, "TOP", str(tmp_path))
-    monkeypatch.setattr(settings, "DIRECTORY", str(tmp_path / "units"))
-    return OwnFiles(APP)
-
-
-def ask(words, *, interface=None, name=None, ttl=None, exclusive=False, **checks):
+def ask(words, *, interface=None, name=None, **options):
     asked = request.for_units(words.split(), [], interface, name)
-    return request.with_settings(asked, ttl, checks, exclusive=exclusive)
+    return request.with_settings(asked, options)
 
 
 def written(own, asked, *facts):
@@ -75,6 +68,14 @@ def test_the_address_process_gets_the_same_interface(interface):
         ("../app", {}, "unit name"),
         ("app.socket", {}, "not a service"),
         ("app", {"ttl": "2min"}, "--ttl"),
+        ("app", {"ttl": "soon"}, "--ttl"),
+        ("app", {"ttl": "5", "fence": True}, "with --fence, --ttl must be at least 25"),
+        ("app", {"stop_time": "20"}, "--stop-time must be well below --ttl"),
+        ("app", {"grace": "20"}, "--check"),
+        ("app", {"tcp": "80", "grace": "2d"}, "--check-grace must be"),
+        ("app", {"tcp": "80", "no_check": True}, "contradicts --no-check"),
+        ("app", {"notify": " "}, "--notify must look like"),
+        ("app", {"notify": "s3cret\udcff"}, "UTF-8"),
         ("app", {"exclusive": True}, "--check"),
         ("app", {"tcp": "80", "command": "true"}, "exactly one"),
         ("app", {"command": "\udcff"}, "UTF-8"),

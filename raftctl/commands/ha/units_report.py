@@ -1,0 +1,148 @@
+"""The output of `raftctl units add`, `set` and `remove`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from shlex import quote
+from typing import Any
+
+from raftctl.output.command_session import CommandSession
+from raftd.ha.base import formats, text
+from raftd.ha.base.margins import CLOCK_FACTOR
+from raftd.ha.cluster import survey
+from raftd.ha.local.settings_review import false_match
+from raftd.ha.provision.plan import Plan, agent_unit
+from raftd.ha.systemd.unit import disk_of, ip_of
+from raftd.workloads.services import Candidate
+from raftd.workloads.status import Status
+
+_MIN_STOP_S = 4.0
+_STEPS = {
+    "written": ("Wrote", "Would write"),
+    "deleted": ("Deleted", "Would delete"),
+    "kept": ("Kept", "Would keep"),
+    "disabled": ("Disabled", "Would disable"),
+    "enabled": ("Enabled", "Would enable"),
+    "dropped": ("Dropped", "Would drop"),
+    "stopped": ("Stopped", "Would stop"),
+}
+
+
+def report(
+    session: CommandSession, found: Mapping[str, Any], more: Sequence[tuple[str, str]], step: str
+) -> None:
+    """Print the result of a command: the changes, other facts, warnings and a next step."""
+    if session.json:
+        session.printer.json({**found, "next_step": step})
+        return
+    rows = [(_STEPS[key][found["dry_run"]], each) for key in _STEPS for each in found.get(key, ())]
+    rows += [*more, *(("Warning", each) for each in found["warnings"]), ("Next", step)]
+    width = max(len(label) for label, _ in rows)
+    session.printer.lines(text.clean(f"{label:<{width}}  {line}") for label, line in rows if line)
+
+
+def result(plan: Plan, queue: Sequence[Candidate], failure: str | None) -> dict[str, Any]:
+    margins = plan.settings.margins_for(plan.names)
+    return {
+        "unit": plan.unit,
+        "changed": plan.changes,
+        "written": sorted(map(str, plan.writes)),
+        "deleted": sorted(map(str, plan.deletes)),
+        "kept": sorted(map(str, plan.kept)),
+        "disabled": plan.disables,
+        "enabled": [agent_unit(plan.unit)] if plan.enables_agent or plan.starts_agent else [],
+        "addresses": list(filter(None, map(ip_of, plan.names))),
+        "disks": list(map(disk_of, plan.disks)),
+        "node": queue[0].node if queue else None,
+        "hosts": [{"node": each.node, "state": each.state} for each in queue],
+        "ttl_ms": round(margins.ttl_s * 1000),
+        "failover_ms": round((margins.ttl_s * CLOCK_FACTOR + margins.tick_s / 2) * 1000),
+        "check": None if failure is None else {"passes": not failure, "failure": failure or None},
+    }
+
+
+def facts(plan: Plan, found: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    if not plan.changes:
+        yield "Unchanged", f"{plan.unit} is already set up on this host"
+    yield "Addresses", ", ".join(found["addresses"])
+    yield "Disks", ", ".join(found["disks"])
+    if check := found["check"]:
+        yield "Check", "passes on this host" if check["passes"] else f"fails: {check['failure']}"
+    elif plan.settings.check is not None:
+        yield "Check", "not tried, because only the agent's result would be meaningful"
+    for index, each in enumerate(found["hosts"]):
+        state = "starts" if index == 0 and each["state"] == Status.WAITS else each["state"]
+        yield "Standby" if index else "Holder", f"{each['node']}: {state}"
+    for each in found["differences"]:
+        yield "Differs", f"compared with the holder, this host {each}"
+    yield "Failover", f"about {formats.duration(found['failover_ms'])} after a host fails"
+
+
+def about_hosts(plan: Plan, queue: Sequence[Candidate], status: Mapping[str, Any]) -> Iterator[str]:
+    node, check = status["node"], plan.settings.check
+    excused = Status.UNFIT if check and (check.exclusive or not check.required) else None
+    unable = {each.node for each in queue[1:] if not each.works and each.status is not excused}
+    if len({node, *(each.node for each in queue)} - unable) < 2:
+        yield f"{plan.unit} has no standby yet, so the loss of one host would stop it"
+    if check and (warning := false_match(check, [plan.unit], node)):
+        yield f"{plan.unit}: {warning}"
+    if status["failures_tolerated"] < 1:
+        yield (
+            f"the loss of one host would cost the cluster its quorum, and stop {plan.unit}:"
+            " the cluster needs at least three healthy voters"
+        )
+    if any(each["name"] == node and each.get("drained") for each in status["members"]):
+        yield f"{node} is drained, so any other host takes precedence: see `raftctl undrain`"
+
+
+def about_settings(plan: Plan, found: Mapping[str, Any]) -> Iterator[str]:
+    margins, check = plan.settings.margins_for(plan.names), plan.settings.check
+    stop_s = round(margins.term_s - margins.kill_s, 2)
+    if not margins.only_addresses and margins.stop_s is None and stop_s < _MIN_STOP_S:
+        yield (
+            f"this TTL leaves {plan.unit} only {stop_s:g} s to stop in a network partition before"
+            " it is killed: keep the default TTL for a service that stores data"
+        )
+    fails = found["check"] and not found["check"]["passes"]
+    if check is not None and check.runs_on_standbys(plan.names) and fails and not check.exclusive:
+        yield f"{plan.unit} moves to, or stays on, another host if the check passes there"
+    if check is not None and not check.runs_on_standbys(plan.names):
+        if margins.only_addresses:
+            yield "the check does not run on standbys: check localhost, not the floating address"
+        if check.required and fails:
+            yield f"raftd stops and restarts {plan.unit} for as long as its check fails"
+
+
+def about_lease(session: CommandSession, plan: Plan, holder: Candidate, ttl_ms: int) -> list[str]:
+    """Name the settings that take effect only with the holder's next lease."""
+    old = [
+        f"{key} setting"
+        for key in ("stop_time", "fence")
+        if plan.table.get(key) != plan.old_table.get(key)
+    ]
+    if (held_ms := survey.leases(session).get(holder.lease, {}).get("ttl_ms", ttl_ms)) != ttl_ms:
+        old.insert(0, f"TTL of {formats.duration(held_ms)}")
+    until = "until you move the set with `raftctl units move`"
+    return [f"{holder.node} keeps its {' and its '.join(old)} {until}"] if old else []
+
+
+def next_step(plan: Plan, found: Mapping[str, Any], status: Mapping[str, Any]) -> str:
+    if found["dry_run"] and found["changed"]:
+        return "run the command without --dry-run"
+    nodes = [each["node"] for each in found["hosts"]]
+    if not (plan.has_agent or plan.starts_agent):
+        return f"the agent is stopped: run `systemctl start {quote(agent_unit(plan.unit))}`"
+    if plan.has_agent and plan.changes and (others := sorted({*nodes} - {status["node"]})):
+        return f"make the same change on {', '.join(others)}, unless you already have"
+    if others := sorted({each["name"] for each in status["members"]} - {*nodes, status["node"]}):
+        hosts = f"the other hosts that may take over: {', '.join(others)}"
+        if found["disks"]:
+            hosts = "the host that has the other copy of the disk"
+        same = "the same command" if plan.starts_agent else "the command from `raftctl units show`"
+        if not found["disks"] or len(nodes) < 2:
+            return f"run {same} on {hosts}"
+    name = ip_of(found["unit"]) or found["unit"].removesuffix(".service")
+    for each in found["hosts"][1:]:
+        if each["state"] == Status.WAITS:
+            return f"test a switchover with `raftctl units move {quote(name)} {each['node']}`"
+    return "verify the setup with `raftctl doctor`"

@@ -1,0 +1,85 @@
+"""Changing, copying and retiring a setup on booted hosts."""
+
+import pytest
+
+from tests.hosts.package.elected import APP, install, turns
+from tests.hosts.package.test_units_add import (  # noqa: F401 - fixtures
+    UNITS,
+    owners,
+    refused,
+    servers,
+    units,
+    with_tools,
+)
+
+# ruff: noqa: F811
+pytestmark = pytest.mark.long
+IP, OTHER = "192.0.2.10", "192.0.2.11"
+
+
+def at_terminal(host, command):
+    return host.run("script", "-qec", command, "/dev/null", check=False)
+
+
+def test_a_setup_is_changed_and_copied_without_an_interruption(servers):
+    first, second, third = servers.values()
+    for host in servers.values():
+        install(host)
+    refused(first, "set app --ttl 9", 5)
+    units(first, f"add app --address {IP}/24 --notify 'echo token=s3cret' --check-command true")
+    started = first.show("app", "InvocationID")
+    assert IP in str(units(second, "add app --dry-run")["differences"])
+    trial = units(first, "add app --ttl 9 --dry-run")
+    assert (trial["dropped"], trial["stopped"]) == ([IP, "notify", "check"], [IP])
+    cancelled = at_terminal(first, "timeout --foreground -s INT 9 raftctl units add app")
+    assert f"dropping {IP} in 10 s" in cancelled.stdout
+    assert not units(first, f"set {IP} --ttl 20 --check-grace 1m --address {OTHER}/24")["dropped"]
+    assert owners(servers, IP) == owners(servers, OTHER) == ["node1"]
+
+    shown = units(first, "show app")
+    assert shown["edited_files"] == [f"{UNITS}/app.service"]
+    assert "Differs" not in second.sh(shown["add_command"])
+    assert units(second, "show app")["add_command"] == shown["add_command"]
+    denied = first.run("raftctl", "units", "show", "app", user="raftd", check=False)
+    assert denied.returncode == 7
+    assert "s3cret" not in denied.stdout + denied.stderr + first.sh("journalctl -t raftd-elect")
+
+    assert units(second, f"set app --remove-address {OTHER}")["stopped"] == []
+    assert f"--remove-address {OTHER}" in refused(third, f"add {OTHER}/24")
+    assert units(first, f"set app --remove-address {OTHER}")["stopped"] == [OTHER]
+    units(third, f"add {OTHER}/24 --ttl 9")
+    assert (owners(servers, IP), owners(servers, OTHER)) == (["node1"], ["node3"])
+
+    second.sh("systemctl stop raftd-elect@app")
+    assert units(second, "set app --no-check --no-notify")["dropped"] == ["notify", "check"]
+    assert second.show("raftd-elect@app", "ActiveState") == "inactive"
+    assert "Setup" in second.run("raftctl", "units", "show", "app", user="raftd").stdout
+    assert at_terminal(first, "raftctl units add app").returncode == 0
+    assert (owners(servers, IP), turns(servers)) == ([], ["node1"])
+    assert first.show("app", "InvocationID") == started
+
+
+def test_a_retired_host_runs_its_service_without_the_address(servers):
+    first, second, third = servers.values()
+    for host in servers.values():
+        install(host)
+        units(host, f"add app --address {IP}/24")
+    units(second, f"add --name web {OTHER}/24 --ttl 9")
+    second.write(f"{UNITS}/job.service", "[Service]\nType=oneshot\nExecStart=/bin/true\n")
+    second.write(f"{UNITS}/edited.service", APP)
+    second.sh("raftctl once --install job --every 1h")
+    units(second, "add edited --address 192.0.2.12/24")
+    second.sh(f"echo '# mine' >>{UNITS}/edited.service.d/raftd-units.conf")
+
+    third.sh("systemctl enable app")
+    assert "`raftctl units remove app.service`" in first.sh("raftctl members remove node3")
+    assert "starts at boot" in refused(third, "remove app")
+    third.sh("systemctl disable app; raftctl units remove app; systemctl start app")
+    first.sh("raftctl members remove node2")
+    said = second.sh("dpkg --purge raftd")
+    second.sh("systemctl start app; ! systemctl start job && ! systemctl start edited")
+    assert owners(servers, IP) == ["node1"]
+    assert [host.show("app", "ActiveState") for host in servers.values()] == ["active"] * 3
+    for text in ("app.service no longer", "job.service cannot", "edited.service cannot"):
+        assert text in said
+    second.sh(f"test ! -e {UNITS}/web.target && test ! -e {UNITS}/app.service.d")

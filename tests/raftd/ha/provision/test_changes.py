@@ -1,0 +1,201 @@
+"""`raftctl units set` changes only what is given, and `add` names everything that it drops."""
+
+import random
+import shlex
+import subprocess
+
+import pytest
+
+from raftctl.commands.ha.units_add import add
+from raftd.ha.base.failure import Failure
+from raftd.ha.local import settings
+from raftd.ha.local.command import HookCommand, execute_redacted
+from raftd.ha.local.files import Files
+from raftd.ha.provision import adding, conflicts, effects, existing, plan, request
+from raftd.ha.systemd.unit import ip_of
+from raftd.workloads.agents import Report
+from raftd.workloads.services import Candidate
+from raftd.workloads.status import Status
+from tests.raftd.ha.local.test_sets import APP, IP, graph
+from tests.raftd.ha.provision.test_provision import ask
+
+VALUES = {
+    "ttl": ["30s", "45.5s", "default"],
+    "stop_time": ["0s", "3s", "default"],
+    "fence": [True, False],
+    "notify": ["curl -u 'a:s3cret' $x", "--s3cret"],
+    "http": ["http://localhost/?s3cret&a"],
+    "tcp": ["80"],
+    "command": [': "s3cret" `ü`'],
+    "exclusive": [True, False],
+    "grace": ["30s", "600s", "default"],
+}
+ADDRESSES = ["192.0.2.10/24", "192.0.2.11/24/br-a+b", "2001:db8::10/64"]
+
+
+@pytest.fixture(autouse=True)
+def _is_elected(own):
+    own.pending.parent.mkdir(parents=True)
+    Files(APP).register()
+
+
+def running(own, *more):
+    addresses = own.listed(own.drop_in(APP))
+    active = [f"{each} is active" for each in (APP, plan.agent_unit(APP), *addresses)]
+    return graph(*active, *(f"{APP} pulls {each}" for each in addresses), *more)
+
+
+def apply(own, asked):
+    made = plan.make(asked, units := running(own))
+    for path, body in made.writes.items():
+        own.write(path, body)
+    for path in made.deletes:
+        own.delete(path)
+    Files(APP).save(made.members, {})
+    return made, [ip_of(each) for each in effects.stopped(made, units, is_standby=False)]
+
+
+def change(added=(), removed=(), **options):
+    found = existing.changed("app", request.address_units(added, None), removed)
+    return request.with_settings(found, options)
+
+
+def parsed(words):
+    given = add.make_context("add", words[3:]).params
+    asked = request.for_units(given["words"], given["address"], None, given["name"])
+    return request.with_settings(asked, given)
+
+
+def setup(own):
+    values = {k: v for k, v in request.flat(settings.read(APP)).items() if k in VALUES}
+    return values | dict.fromkeys(map(ip_of, own.listed(own.drop_in(APP))), True)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_set_changes_only_what_is_given_and_show_repeats_the_result(own, seed):
+    dice, expected = random.Random(seed), {}
+    for _ in range(40):
+        key, before = dice.choice([*VALUES, *ADDRESSES, "no_check", "no_notify"]), dict(expected)
+        if key in ADDRESSES:
+            ip = key.partition("/")[0]
+            expected[ip] = ip not in expected
+            asked = change([key]) if expected[ip] else change(removed=[ip])
+        elif key in VALUES:
+            if key in {"exclusive", "grace"} and not expected.keys() & request.KINDS:
+                continue
+            expected |= dict.fromkeys(request.KINDS if key in request.KINDS else (), False)
+            expected[key] = dice.choice(VALUES[key])
+            asked = change(**{key: expected[key]})
+        else:
+            gone = ["notify"] if key == "no_notify" else [*request.KINDS, "exclusive", "grace"]
+            expected |= dict.fromkeys(gone, False)
+            asked = change(**{key: True})
+        expected = {k: v for k, v in expected.items() if v not in {False, "default"}}
+        made, stopped = apply(own, asked)
+        assert setup(own) == expected
+        assert set(stopped) == before.keys() - expected.keys() - VALUES.keys()
+        if "s3cret" in str(expected):
+            assert own.settings.stat().st_mode & 0o077 == 0
+        again, _ = apply(own, parsed(shlex.split(existing.add_command(APP, made.members))))
+        assert (again.writes, again.deletes) == ({}, [])
+        lost = {"check" if key in request.KINDS else key for key in expected}
+        bare = plan.make(ask("app"), running(own))
+        assert set(effects.dropped(bare)) == lost - {"exclusive", "grace"}
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("shell", ["sh", "bash"])
+def test_the_printed_command_survives_a_shell_and_a_terminal(own, shell):
+    command = "-a\n\t'b' \"$(c)\" `d` \\c %s !e \x1b[0m1 \u202e ü"
+    line = existing.add_command(APP, apply(own, ask("app", notify=command))[0].members)
+    assert line.isprintable()
+    words = subprocess.check_output([shell, "-c", f"printf '%s\\0' {line}"], text=True)
+    assert parsed(words.split("\0")[:-1]).table == {"notify": command}
+
+
+@pytest.mark.system
+def test_the_output_of_a_notify_command_has_no_password(capfd):
+    hook, output = HookCommand(lambda: execute_redacted("echo token=s3cret >&2; exit 3")), ""
+    for _ in adding.polls():
+        output += capfd.readouterr().out
+        if output and hook.has_exited():
+            break
+    hook.close()
+    assert (output, hook.status) == ("token=***\n", 3)
+
+
+EDITED = {
+    "ttl": "40",
+    "stop_time": "9",
+    "fence": True,
+    "notify": "s3cret",
+    "tcp": "80",
+    "grace": "30",
+}
+
+
+@pytest.mark.parametrize(
+    "option",
+    [
+        *({key: value} for key in ("ttl", "stop_time", "grace") for value in ("29", "default")),
+        *({key: True} for key in ("exclusive", "no_check", "no_notify")),
+        *({key: "81"} for key in ("notify", "tcp", "command")),
+        {"fence": False},
+    ],
+    ids=str,
+)
+def test_an_edited_file_must_agree_with_each_option(own, option):
+    apply(own, ask("app", **EDITED))
+    own.settings.write_text(own.settings.read_text() + "interval = 7\n")
+    made, _ = apply(own, change(**EDITED))
+    assert (made.writes, made.settings.check.interval_s) == ({}, 7)
+    assert existing.edited_files(APP, running(own), made.members) == [str(own.settings)]
+    assert existing.add_command(APP, made.members) == "raftctl units add app"
+    with pytest.raises(Failure, match="does not overwrite") as raised:
+        apply(own, change(**option))
+    assert "s3cret" not in str(raised.value)
+
+
+def test_set_neither_drops_nor_keeps_an_address_against_the_request(own):
+    apply(own, ask("app 192.0.2.10/24"))
+    own.drop_in(APP).write_text(f"[Unit]\nRequires={IP}\n")
+    with pytest.raises(Failure, match=r"raftd-units\.conf starts 192\.0\.2\.10"):
+        plan.make(change(removed=["192.0.2.10"]), running(own, f"{APP} pulls {IP}"))
+    own.drop_in(APP).unlink()
+    with pytest.raises(Failure, match="is in use"):
+        plan.make(change(ttl="9"), running(own, f"{IP} is active"))
+    assert plan.make(change(removed=["192.0.2.10"]), running(own, f"{IP} is active")).former == [IP]
+    assert not plan.make(change(ttl="9"), graph()).starts_agent
+
+
+def test_a_lock_that_another_set_holds_is_refused(own):
+    made, _ = apply(own, ask("app 192.0.2.10/24"))
+    ours, theirs = (Candidate("node2", 1, f"{Status.PART}{n}", 0) for n in (APP, "mail.target"))
+    for lock in (APP, IP, "raftd-address@192.0.2.10"):
+        conflicts.check_locks(made, {lock: [ours, theirs], "other.service": [theirs]})
+        with pytest.raises(Failure, match=r"mail\.target on node2 holds the lock of (app|192)"):
+            conflicts.check_locks(made, {lock: [theirs]})
+
+
+def test_only_a_change_that_causes_an_outage_is_refused(own):
+    apply(own, ask("app 192.0.2.10/24", http="http://192.0.2.10/"))
+    effects.prevent_outage(plan.make(change(grace="600"), running(own)), "still starting")
+    for asked, reason in (
+        (change(tcp="81"), "would stop"),
+        (change(removed=["192.0.2.10"]), "the check needs"),
+        (change(fence=True), "without a watchdog"),
+    ):
+        with pytest.raises(Failure, match=reason):
+            effects.prevent_outage(plan.make(asked, running(own)), "refused")
+
+
+def test_a_new_standby_names_what_it_stops_and_lacks():
+    user = "user.service"
+    facts = (f"{user} pulls {APP}", f"{user} requires {APP}", f"{user} is active")
+    made = plan.make(ask("app"), units := graph(f"{APP} is active", *facts))
+    assert effects.stopped(made, units, is_standby=True) == [APP, user]
+    holder = Report("running", (APP, IP), in_effect=("ttl = 5s",))
+    assert effects.differences(made, units, holder) == [
+        f"lacks {IP}",
+        "has ttl = 15s instead of 5s",
+    ]
