@@ -43,7 +43,8 @@ raftctl units add 192.0.2.10/24 2001:db8::10/64 --name web
 """
 _SET_EXAMPLES = """
 raftctl units set nginx --ttl 5s
-raftctl units set nginx --address 192.0.2.11/24 --remove-address 192.0.2.10
+raftctl units set nginx --address 192.0.2.11/24
+raftctl units set nginx --remove-address 192.0.2.10
 raftctl units set postgresql --check-grace 10min
 raftctl units set nginx --no-check --ttl default
 """

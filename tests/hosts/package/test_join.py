@@ -39,7 +39,11 @@ def test_six_commands(mixed):
     one, two, three = mixed.values()
     for_two, for_three = _tokens(one.sh(INIT))
     assert "It becomes a voter when node3" in two.run("raftd", "join", text=for_two).stdout
-    assert "node3 has joined" in three.run("raftd", "join", text=for_three).stdout
+    one.sh("raftctl kv put raftd/services/app.service {}")
+    said = three.run("raftd", "join", text=for_three).stdout
+    assert "node3 has joined" in said
+    assert "not set up on this host: app.service" in said
+    one.sh("raftctl units forget app")
     for node, host in mixed.items():
         host.until(SAFE)
         assert host.sh("ls /etc/raftd") == f"{node}.toml"
