@@ -18,7 +18,7 @@ from contextlib import suppress
 from raftd.ha.address.name import Address, Network
 from raftd.ha.address.records import NamedTuple
 
-_NOTHING, _ERROR, _DONE = 1, 2, 3
+_ERROR, _DONE = 2, 3
 _GET_LINK, _SET_LINK, _NEW_ADDRESS, _DELETE_ADDRESS, _GET_ADDRESS = 18, 19, 20, 21, 22
 _REQUEST, _ACKNOWLEDGE, _INTERRUPTED, _DUMP = 0x1, 0x4, 0x10, 0x300
 _REPLACE, _EXCLUSIVE, _CREATE = 0x100, 0x200, 0x400
@@ -92,7 +92,8 @@ class Kernel:
         self._requests = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, protocol)
         # After a first read, the kernel sends dumps in parts of 32 KiB instead of 4 KiB. About 400
         # addresses fit into such a part, and a dump can only skip entries between two parts.
-        self._request(_NOTHING, 0, b"")
+        with suppress(OSError):  # An empty query has no effect. SELinux would log each NLMSG_NOOP.
+            self._request(_GET_SOCKETS if protocol == SOCKETS else _GET_ADDRESS, 0, b"")
 
     def close(self) -> None:
         self._requests.close()

@@ -247,3 +247,27 @@ def test_the_program_starts_without_slow_modules():
     program = "import sys, raftd.ha.address.main; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-Sc", program], cwd=REPOSITORY, text=True)
     assert not {"enum", "re", "socket", "threading", "typing"} & {*loaded.split()}
+
+
+def test_a_new_socket_gets_large_dumps_without_a_message_that_selinux_does_not_know():
+    program = """
+index = plug()
+for n in range(300):
+    host.add(ip_address("10.0.0.0") + n, index, 32, 60)
+servers = [socket.create_server(("", 0)) for _ in range(200)]
+kinds, sizes = set(), []
+
+class Recorded(kernel.socket.socket):
+    def send(self, request):
+        kinds.add(kernel._HEADER.unpack_from(request)[1])
+        super().send(request)
+
+    def recv(self, size):
+        sizes.append(len(data := super().recv(size)))
+        return data
+
+kernel.socket.socket = Recorded
+print(len(kernel.Kernel().addresses(4)), len([*kernel.Kernel(kernel.SOCKETS).listeners(4)]))
+print(sum(size > 100 for size in sizes), min(kinds) >= 16)  # NLMSG_MIN_TYPE
+"""
+    assert printed(program) == ["300", "200", "2", "True"]
