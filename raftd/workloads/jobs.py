@@ -64,11 +64,11 @@ def read(value: bytes, node: str, time_ms: int, revision: int) -> Run:
             started_ms = time_ms
         return Run(
             id=str(record["run"]),
-            node=node,
+            node=str(record.get("node", node)),
             every_ms=every_ms,
             started_ms=started_ms,
             revision=revision,
-            ended_ms=time_ms if has_ended else None,
+            ended_ms=int(record.get("ended_ms", time_ms)) if has_ended else None,
             result=str(record["result"]) if has_ended else None,
             retry=int(record.get("retry", 0)),
             period_began_ms=int(record.get("period_began_ms", started_ms)),

@@ -22,7 +22,7 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
 from raftd.ha.cluster import discovery
-from raftd.ha.jobs.claims import Job
+from raftd.ha.jobs.claims import Job, last_run
 from raftd.ha.systemd.unit import full_name
 from raftd.workloads.jobs import SUCCESS, Run
 from raftd.workloads.keys import JOBS
@@ -81,7 +81,7 @@ class _Once(WrapperCommand):
     "--uninstall",
     metavar="UNIT",
     shell_complete=complete_services,
-    help="Remove the drop-in, so that UNIT runs on every host again.",
+    help="Remove the drop-in, so that UNIT runs on every host again, and let its record expire.",
 )
 @click.option(
     "--ended", is_flag=True, help="Record the result of a service (used in ExecStopPost=)."
@@ -225,7 +225,13 @@ def _install(session: CommandSession, unit: str, name: str, every: int, retries:
 def _uninstall(session: CommandSession, unit: str) -> None:
     from raftd.ha.jobs import drop_in  # noqa: PLC0415 - rarely needed
 
-    path = drop_in.uninstall(unit)
+    path, name = drop_in.uninstall(unit)
+    try:
+        if name and (last := last_run(session, name)):
+            Job(session, name, last.every_ms).retire(last)
+    except Failure as failure:
+        remedy = f"If no host runs the job any more, run `raftctl kv delete {JOBS}{name}`"
+        _warn(f"kept the record of {name}: {failure}. {remedy}")
     if session.json:
         session.printer.json({"file": str(path)})
     else:

@@ -16,7 +16,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from raftd.client.protocol import KV
+from raftd.client.protocol import KV, LEASES
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -96,10 +96,20 @@ class Job:
         def attempt() -> None:
             last = last_run(self._session, self._name)
             if last is not None and last.id.startswith(run) and last.result is None:
-                record = {"run": last.id, "every_ms": last.every_ms, "started_ms": last.started_ms}
-                self._replace(last, record | _period(last, last.retry) | {"result": result})
+                self._replace(last, _ended(last, result))
 
         self._with_retries(attempt)
+
+    def retire(self, last: Run) -> None:
+        """Let the record of `last` expire with its period, unless a new run replaces it. Until
+        then, it keeps the hosts that still have the job from repeating the run. Raises Failure."""
+        if last.result is None:
+            raise Failure("its last run has no result")
+        now_ms, _ = self._time_ms(losses.Losses(self._session).status)
+        ttl_ms = max(0, last.period_began_ms + last.every_ms - now_ms) + _SKEW_MS
+        lease = self._session.call(f"{LEASES}.Grant", {"ttl_ms": ttl_ms})["lease"]
+        origin = {"node": last.node, "ended_ms": last.ended_ms}
+        self._replace(last, _ended(last, last.result) | origin, lease=lease)
 
     def _with_retries(self, attempt: Callable[[], T]) -> T:
         end = time.monotonic() + self._retry_s
@@ -152,15 +162,20 @@ class Job:
     def _is_close(self, difference_ms: int) -> bool:
         return abs(difference_ms) * 10 <= self._every_ms
 
-    def _replace(self, last: Run | None, record: dict[str, Any]) -> bool:
+    def _replace(self, last: Run | None, record: dict[str, Any], **options: int) -> bool:
         """Store `record`. Return False instead if the key has changed since `last` was read."""
         key = _key(self._name)
         parameters = {
             "compare": [{"key": key, "modified": 0 if last is None else last.revision}],
-            "then": [{"put": key, "value": encoding.wire(json.dumps(record).encode())}],
+            "then": [{"put": key, "value": encoding.wire(json.dumps(record).encode()), **options}],
             "timeout_ms": self._session.timeout_ms,
         }
         return self._session.call(f"{KV}.Txn", parameters, changes=True)["succeeded"] is True
+
+
+def _ended(run: Run, result: str) -> dict[str, Any]:
+    record = {"run": run.id, "every_ms": run.every_ms, "started_ms": run.started_ms}
+    return record | _period(run, run.retry) | {"result": result}
 
 
 def _period(run: Run, retry: int) -> dict[str, int]:

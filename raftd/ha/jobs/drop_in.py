@@ -7,6 +7,7 @@ than 0 and NOT_DUE into 255, which makes the service fail.
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Sequence
 from contextlib import suppress
@@ -49,10 +50,11 @@ def install(unit: str, words: Sequence[str]) -> Path:
     return path
 
 
-def uninstall(unit: str) -> Path:
-    """Remove the drop-in and return its path."""
+def uninstall(unit: str) -> tuple[Path, str | None]:
+    """Remove the drop-in, and return its path and the name of its job."""
     path = Path(_PATH.format(unit))
     try:
+        job = re.search(r" once ([\w:.@-]+) --every ", path.read_text(errors="replace"))
         path.unlink()
     except FileNotFoundError:
         message = f"{path} does not exist: this host starts {unit} without consulting the cluster"
@@ -62,7 +64,7 @@ def uninstall(unit: str) -> Path:
     with suppress(OSError):  # the directory contains other files
         path.parent.rmdir()
     run("systemctl", "daemon-reload", timeout_s=RELOAD_S)
-    return path
+    return path, job[1] if job else None
 
 
 def _cannot(do: str, path: Path, error: OSError) -> Failure:

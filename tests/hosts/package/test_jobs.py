@@ -47,6 +47,12 @@ def test_a_timer_on_three_hosts_runs_its_service_on_one(three_hosts: Hosts) -> N
     assert (run["node"], run["result"]) == (ran[0], "status 3")
     assert {result(each) for each in three_hosts.values()} == {"exec-condition"}
 
+    retired, other = (each for node, each in three_hosts.items() if node not in ran)
+    assert retired.run("raftctl", "once", "--uninstall", "backup").stderr == ""
+    assert json.loads(other.sh("raftctl -o json kv get raftd/jobs/backup"))["lease"]
+    assert json.loads(other.sh("raftctl -o json jobs backup")) == run
+    assert result(other) == "exec-condition"
+
     first, *others = three_hosts
     install(three_hosts[first], timeout_s=2)
     for node in others:

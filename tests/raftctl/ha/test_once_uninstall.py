@@ -1,0 +1,63 @@
+"""`raftctl once --uninstall` lets the job's record expire, but never before its period is over."""
+
+import pytest
+
+from raftd.ha.jobs import claims, drop_in
+from tests.raftctl.ha.test_once import CLAIM, HOUR_MS, NO_QUORUM, Clock, Store
+
+UNINSTALL = ("once", "--uninstall", "dump")
+
+
+@pytest.fixture
+def store(raftctl, daemon, monkeypatch, tmp_path):
+    store = Store(daemon, Clock())
+    monkeypatch.setattr(claims, "time", store.clock)
+    monkeypatch.setattr(drop_in, "_PATH", f"{tmp_path}/{{}}.d/once.conf")
+    monkeypatch.setattr(drop_in, "run", lambda *_, **__: "loaded")
+    monkeypatch.setenv("INVOCATION_ID", "abc")
+    monkeypatch.setenv("SERVICE_RESULT", "success")
+    assert raftctl(*CLAIM, "--install", "dump").code == 0
+    return store
+
+
+@pytest.mark.parametrize(("age_ms", "left_ms"), [(1000, HOUR_MS - 1000), (3 * HOUR_MS, 0)])
+def test_the_record_stays_unchanged_until_the_period_ends(raftctl, daemon, store, age_ms, left_ms):
+    ttls_ms, leases = [], []
+
+    def grant(asked):
+        ttls_ms.append(asked["ttl_ms"])
+        return {"lease": 9, "ttl_ms": asked["ttl_ms"], "until_ms": 0}
+
+    def txn(asked):
+        leases.append(asked["then"][0].get("lease"))
+        return store.txn(asked)
+
+    raftctl(*CLAIM)
+    raftctl(*CLAIM, "--ended")
+    store.events[0]["node"] = "node3"
+    before = raftctl("jobs", "backup", "-o", "json")
+    store.clock.ms += age_ms
+    daemon.answers.update(Grant=grant, Txn=txn)
+    assert raftctl(*UNINSTALL).err == ""
+    assert left_ms < ttls_ms[0] < left_ms + 10_000
+    assert raftctl("jobs", "backup", "-o", "json") == before
+    store.clock.ms += left_ms
+    assert raftctl(*CLAIM).code == 0
+    assert leases == [9, None], "the next run's record is permanent again"
+
+
+def test_a_job_that_never_ran_needs_no_record(raftctl, store):
+    done = raftctl(*UNINSTALL)
+    assert (done.code, done.err, store.events) == (0, "", [])
+
+
+@pytest.mark.parametrize("reason", ["no result", "no leader"])
+def test_a_kept_record_is_reported(raftctl, daemon, store, tmp_path, reason):
+    raftctl(*CLAIM)
+    if reason == "no leader":
+        daemon.answers["History"] = NO_QUORUM
+    done = raftctl(*UNINSTALL)
+    assert (done.code, len(store.events)) == (0, 1)
+    assert reason in done.err
+    assert "`raftctl kv delete raftd/jobs/backup`" in done.err
+    assert not (tmp_path / "dump.service.d").exists()
