@@ -78,7 +78,7 @@ def mute(
         message = f"{code} is too serious to be muted: run `raftctl doctor` for a suggested fix"
         raise Failure(message, ExitCode.REFUSED)
     status, now_ms = _status(session)
-    new = Mute(code, _resolve(session, subject), now_ms + seconds * 1000 if seconds else 0)
+    new = Mute(code, _resolve(session, code, subject), now_ms + seconds * 1000 if seconds else 0)
     name, value = encode(new)
     if changed := _prune(session, now_ms).get(name) != value:
         survey.do(session, calls.put(MUTES + name, value, None))
@@ -101,7 +101,7 @@ def unmute(session: CommandSession, code: str, subject: str | None) -> None:
     CODE is muted for all subjects.
     """
     _check(code, subject)
-    records, bare = _prune(session, _status(session)[1]), _resolve(session, subject)
+    records, bare = _prune(session, _status(session)[1]), _resolve(session, code, subject)
     names = [name for name in records if name.partition("/")[0] == code]
     if subject:
         if code in decode_all(records):
@@ -122,9 +122,10 @@ def _check(code: str, subject: str | None) -> None:
         raise click.UsageError("SUBJECT must be a name that `raftctl doctor` shows.")
 
 
-def _resolve(session: CommandSession, subject: str | None) -> str:
+def _resolve(session: CommandSession, code: str, subject: str | None) -> str:
     """Return the subject as it is stored. A floating address stands for its set."""
-    if subject and survey.ip_in(subject):
+    is_unit = code.startswith(("address", "agent", "notify", "service", "side", "standby"))
+    if subject and (is_unit or survey.ip_in(subject)):
         subject = survey.unit_named(session, subject)
     return (subject or "").removesuffix(".service")
 

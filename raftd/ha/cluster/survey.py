@@ -100,9 +100,16 @@ def elected(session: Session) -> set[str]:
 
 def unit_named(session: Session, word: str) -> str:
     """Return the full name of the elected unit that the user means. An IP address, with or without
-    its prefix length, stands for the set that contains it. Raises Failure."""
+    its prefix length, stands for the set that contains it. NAME stands for NAME.service, unless
+    only NAME.target is elected. Raises Failure."""
     if not (ip := ip_in(word)):
-        return elected_name(word)
+        name, target = elected_name(word), f"{word}.target"
+        try:
+            if name != word and elected(session) & {name, target} == {target}:
+                return target
+        except Failure:
+            session.close()  # A command that needs the node reconnects, and reports the error.
+        return name
     recorded = elected(session)
     found = {name for name in recorded if ip_of(name) == ip}
     for key, value in () if found else below(session, AGENTS, {"stale": True}).items():
