@@ -10,6 +10,7 @@ from typing import BinaryIO
 from raftd.config import say
 from raftd.config.config import Config
 from raftd.exit_status import ExitStatus
+from raftd.state_machine.kv.leases import INDEXES_PER_MS
 from raftd.storage import backup, cluster_id
 from raftd.storage.backup import Backup
 from raftd.storage.files import Files, naming
@@ -22,16 +23,18 @@ and some JSON parsers support numbers up to 2^53."""
 _CHUNK_BYTES = 1 << 20
 
 
-def first_index(last_index: int, time_ns: int) -> int:
+def first_index(last_index: int, time_ns: int, saved_ms: int = 0) -> int:
     """Return the first log index of a new cluster that is created from data up to `last_index`.
 
     The old cluster may have had later entries, which are lost. Clients still know their indexes, as
     key revisions and fencing tokens. If the new cluster reused them, it would accept an old token.
     It therefore begins far above them, at `time_ns` in units of 0.1 ms: no cluster sustains 10,000
-    entries per second over its whole lifetime. If the clock is behind, the gap is MIN_GAP. If the
-    clock is centuries ahead, exit with an error.
+    entries per second over its whole lifetime. If the clock is behind, as it is for a day after a
+    restore, the gap is MIN_GAP plus the milliseconds since `saved_ms`, the time of the backup. If
+    the clock is centuries ahead, exit with an error.
     """
-    found = max(time_ns // 100_000, last_index + MIN_GAP)
+    age_ms = max(0, time_ns // 1_000_000 - saved_ms) if saved_ms else 0
+    found = max(time_ns // 100_000, last_index + MIN_GAP + age_ms)
     if found > MAX_FIRST_INDEX:
         say.fail(
             "the clock of this host is wrong: set it with timedatectl, and run this command again",
@@ -40,10 +43,18 @@ def first_index(last_index: int, time_ns: int) -> int:
     return found
 
 
+def date_ms(info: Backup, first_index: int) -> int | None:
+    """Return when the first host chose `first_index`, if that index was ahead of its clock."""
+    found = info.time_ms + first_index - info.last_included_index - MIN_GAP
+    return found if info.time_ms and found < first_index // INDEXES_PER_MS else None
+
+
 def new_cluster_id(config: Config, info: Backup, first_index: int) -> bytes:
     """Return the ID of a cluster that is restored from a backup. Every host computes the same ID if
     the backup, members, label and first index are the same."""
     members = sorted(f"{name}={url}" for name, url in config.members.items())
+    if date_ms(info, first_index):
+        members.append("dated")  # Earlier releases store another date, so they would diverge.
     return cluster_id.restored((config.cluster, info.sha256, *members), first_index)
 
 

@@ -6,6 +6,7 @@ import errno
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
@@ -205,10 +206,11 @@ def _recover(stopped: Stopped, loaded: DirectoryContents, plan: Plan) -> dict[st
         learners = set(members.learners) - set(members.promotions)
         single, keyring, invited = tokens.found(plan.node, key, members.addresses, now_ms, learners)
     first_index = founding.first_index(plan.last_index, time.time_ns())
+    date_ms = time.time_ns() // 1_000_000
 
     def write(path: Path) -> None:
         _write_state(stopped, loaded, path)
-        database.begin_at(path, first_index, leases.reset_all)
+        database.begin_at(path, first_index, partial(leases.reset_all, date_ms=date_ms))
         print_clients(path)
         if keyring is not None:
             store.save(keyring)

@@ -192,7 +192,7 @@ def _require_no_data(target: Path) -> None:
 def _first_index(info: Backup, chosen: int | None) -> int:
     """Return the first log index of the new cluster. Exit if `chosen` is too low."""
     if chosen is None:
-        return founding.first_index(info.last_included_index, time.time_ns())
+        return founding.first_index(info.last_included_index, time.time_ns(), info.time_ms)
     if chosen < info.last_included_index + founding.MIN_GAP:
         say.fail(
             f"--first-index {chosen} is too low for this backup; copy the command that `raftd"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Protocol
 
@@ -10,7 +11,7 @@ import click
 from raftd.config import say
 from raftd.config.config import Config
 from raftd.exit_status import ExitStatus
-from raftd.offline import offline
+from raftd.offline import founding, offline
 from raftd.offline.clients import print_clients
 from raftd.state_machine import copies, database
 from raftd.state_machine.errors import CorruptState
@@ -70,7 +71,8 @@ class BackupSource:
 
     def write_state(self, first_index: int, path: Path) -> None:
         self.copy_state(path, "restoring")
-        database.begin_at(path, first_index, leases.reset_all)
+        date_ms = founding.date_ms(self.info, first_index)
+        database.begin_at(path, first_index, partial(leases.reset_all, date_ms=date_ms))
         print_clients(path)
 
     def copy_state(self, path: Path, activity: str) -> None:

@@ -67,17 +67,17 @@ def apply(cursor: sqlite3.Cursor, entry: Committed, command: LeaseCommand) -> Ch
     return Changed(entry.index, existed)
 
 
-def reset_all(cursor: sqlite3.Cursor, first_index: int) -> None:
+def reset_all(cursor: sqlite3.Cursor, first_index: int, date_ms: int | None = None) -> None:
     """Turn a copied state into the initial state of a cluster whose log begins at `first_index`.
 
     All leases are deleted, so that nothing that their holders know is valid in the new cluster.
     Each is deleted at its own revision, because no revision has room for the keys of all. There are
     enough revisions between the last one of the old cluster and `first_index`. Every host that
-    creates the cluster computes the same result.
+    creates the cluster computes the same result. By default, `first_index` determines the date.
     """
     ids = [id_ for (id_,) in cursor.execute("SELECT id FROM leases ORDER BY id")]
     for revision, id_ in enumerate(ids, first_index - len(ids)):
-        entry = Committed(revision, 0, first_index // INDEXES_PER_MS, None)
+        entry = Committed(revision, 0, date_ms or first_index // INDEXES_PER_MS, None)
         _end(cursor, entry, (id_,))
     cursor.execute(_INSERT, (FOUNDING, first_index - 1, FOUNDING_TTL_MS, FOUNDING_CLOSED, "", 0))
 
