@@ -102,6 +102,9 @@ def _head(status: Status, width: int, paint: Paint, now_ms: int) -> list[str]:
     if grace_ms := status.get("grace_ms"):
         delay = f"up to {formats.duration(grace_ms)} slower than usual"
         answers.append(("Failover", Cell(f"{delay}, after a restart or a change of voters")))
+    if wait_ms := status.get("restore_wait_ms"):
+        left = formats.duration(wait_ms)
+        answers.append(("Restore", Cell(f"services and leases wait for another {left}", "strong")))
     return table.fields(answers, width, paint)
 
 

@@ -154,8 +154,9 @@ class Node:
             self.recorder.unplanned_elections,
         )
         write_test = WriteTest(core, self.writes)
+        voter = self.renewals.voter
         self.status_view = Status(
-            core, self.applier, self.peers, examination, self.lag, write_test, self.renewals.voter
+            core, self.applier, self.peers, examination, self.lag, write_test, voter, self.leases
         )
         self.degradation = Degradation(core, self.peers, self.lag)
         self.leadership = Leadership(core, self.peers, self.lag)

@@ -64,6 +64,7 @@ class Status(TypedDict):
     removed: bool
     findings: NotRequired[list[Finding]]
     grace_ms: NotRequired[int]
+    restore_wait_ms: NotRequired[int]
 
 
 class Quorum(TypedDict):

@@ -92,6 +92,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     """For how much longer a grace period delays the expiry of sessions (raftd.node.sessions)."""
     data_lost: bool = False
     """Whether the node runs on data files that were deleted. 0.5.0 lacks this field."""
+    restore_wait_ms: int = 0
 
     @property
     def rank(self) -> int:
@@ -167,6 +168,8 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     """The most severe findings come first."""
     grace_ms: int = 0
     """How much a restart or a change of voters could delay a failover that began now."""
+    restore_wait_ms: int = 0
+    """For how much longer a restored cluster grants no leases, if its leader reports that."""
 
     @property
     def responding(self) -> set[str]:

@@ -18,6 +18,7 @@ from raftd.node.diagnosis.examination import Examination
 from raftd.node.diagnosis.members import Diagnosis, wrong_clocks
 from raftd.node.lag import Lag
 from raftd.node.peers.peers import Peers
+from raftd.node.requests.leases import Leases
 from raftd.node.sessions.voter import Voter
 from raftd.quantities import duration
 from raftd.raft import quorum
@@ -43,6 +44,7 @@ class Status:
         lag: Lag,
         write_test: WriteTest,
         voter: Voter,
+        leases: Leases,
     ) -> None:
         self._core = core
         self._state = core.state
@@ -53,6 +55,7 @@ class Status:
         self._lag = lag
         self._write_test = write_test
         self._voter = voter
+        self._leases = leases
         self._started = trio.current_time()
         self._leader: tuple[str | None, int] = (None, 0)
         self._leader_since_ms: int | None = None
@@ -143,6 +146,7 @@ class Status:
             last_save_ms=int(self._health.last_save_s * 1000),
             grace_ms=int(self._voter.grace_left * 1000),
             data_lost=self._health.data_lost,
+            restore_wait_ms=self._leases.restore_wait_ms(),
         )
 
     def _now_ms(self) -> int:
@@ -227,6 +231,7 @@ class Status:
             joint=configuration.is_joint,
             removed=state.is_removed,
             grace_ms=max(each.grace_ms for each in reports.values()),
+            restore_wait_ms=leader.restore_wait_ms if leader else 0,
         )
 
     def _why_not(self, leader: NodeReport | None, own: NodeReport, healthy: set[str]) -> str | None:

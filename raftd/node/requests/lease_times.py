@@ -122,6 +122,10 @@ class LeaseTimes:
             return None
         return max(0, int((now - self._renewed[id_]) * 1000))
 
+    def founding_left(self, now: float) -> float:
+        """Return the seconds until the founding lease expires, or 0 if there is none."""
+        return max(0, self._end(self._leases[FOUNDING]) - now) if FOUNDING in self._leases else 0
+
     def end_index(self, ids: Iterable[int]) -> int:
         """Return the index of the last entry that expires one of these leases, or 0."""
         return max((self._ends.get(id_, 0) for id_ in ids), default=0)

@@ -141,6 +141,9 @@ class Leases:
 
     # ---- on the leader
 
+    def restore_wait_ms(self) -> int:
+        return int(times.founding_left(trio.current_time()) * 1000) if (times := self._times) else 0
+
     def handle_age(self, request: AgeRequest) -> Future[AgeResponse]:
         if (times := self._count()) is None:
             return Future.failed(NoQuorum(f"{self._state.name} is not the leader"))

@@ -260,3 +260,9 @@ def test_a_daemon_that_is_stopped_is_not_waited_for(daemon: FakeDaemon, raftctl:
     result = raftctl("status", "--timeout", "0.1")
     assert result.code == 4
     assert result.err == f"raftctl: no response from {daemon.path} within 0.1 s\n"
+
+
+def test_the_remaining_wait_after_a_restore() -> None:
+    shown = _shown(canned.healthy() | {"restore_wait_ms": 42_000})
+    assert "\nRestore       services and leases wait for another 42 s\n" in shown
+    assert "Restore" not in _shown(canned.healthy() | {"restore_wait_ms": 0})

@@ -1,0 +1,43 @@
+"""The status of each node shows when a restored cluster will grant leases again."""
+
+from contextlib import closing
+
+import pytest
+import trio
+
+from raftd.errors import CallFailed
+from raftd.offline.stopped import new_identity, seed
+from raftd.raft.configuration import Configuration
+from raftd.raft.persistent import SnapshotMetadata
+from raftd.state_machine import database
+from raftd.state_machine.kv import leases
+from raftd.state_machine.sqlite import SqliteState
+from raftd.storage.files import REAL_FILES
+from tests.raftd.api.elected import ROOT
+from tests.raftd.api.test_leases import leases_of
+from tests.raftd.node.cluster import CLUSTER_ID, running
+
+FIRST = 10**13
+
+
+async def test_the_wait_counts_down_to_the_first_lease(tmp_path, autojump_clock):
+    def write(path):
+        with closing(SqliteState(tmp_path / "old")) as old:
+            old.snapshot(path)
+        database.begin_at(path, FIRST, leases.reset_all)
+
+    addresses = {name: f"memory:{name}" for name in ("n1", "n2", "n3")}
+    begin = SnapshotMetadata(FIRST - 1, 1, Configuration(tuple(addresses), addresses=addresses))
+    for name in addresses:
+        seed(REAL_FILES, tmp_path / name, new_identity(REAL_FILES, name, CLUSTER_ID), begin, write)
+    async with running(tmp_path) as cluster:
+        host, _ = await cluster.followers()
+        await trio.sleep(10)
+        wait_s = (await host.node.status(timeout=1)).restore_wait_ms / 1000
+        assert 68 < wait_s < 72
+        await trio.sleep(wait_s - 1)
+        with pytest.raises(CallFailed, match="older data"):
+            await leases_of(host).grant(10_000, caller=ROOT, timeout=0.5)
+        await trio.sleep(2.5)
+        assert (await host.node.status(timeout=1)).restore_wait_ms == 0
+        assert await leases_of(host).grant(10_000, caller=ROOT, timeout=0.5)
