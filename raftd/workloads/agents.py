@@ -101,6 +101,10 @@ class Report(NamedTuple):
     """The floating addresses that this standby does not reach, although it reaches the control."""
     probed_lease: int = 0
     """The lease of the holder to which `unreachable` applies."""
+    check_series: int = 0
+    """Equal on hosts on which the check has stopped the service in succession. 0 if it has not."""
+    missed_grace: bool = False
+    """The host's last failure was a start that never passed the check."""
 
     @property
     def control_of(self) -> dict[str, str]:
@@ -175,6 +179,11 @@ def local_data_advice(directories: Iterable[str], node: str) -> str:
         " host would start without it. Put it on a replicated or shared disk (`raftctl disks add`),"
         " or use the application's own replication and elect only an address"
     )
+
+
+def grace_advice(quoted_unit: str) -> str:
+    command = f"raftctl units set {quoted_unit} --check-grace TIME"
+    return f"If the service needs longer to start, raise `grace` on each host: `{command}`"
 
 
 def differences(holder: Report, standby: Report) -> list[str]:

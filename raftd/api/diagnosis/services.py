@@ -127,6 +127,7 @@ class _ServiceFindings:
         if culprit.cannot_start and condition is Condition.OVERDUE:
             culprit = holder
         cause = f"the service is down; {self._detailed([holder, *others])}"
+        cause += self._grace([holder, *others])
         return finding("service-down", self._unit, cause, self._log_hint(culprit), culprit.node)
 
     def held(self) -> Finding:
@@ -138,6 +139,7 @@ class _ServiceFindings:
     def slow(self) -> Finding:
         node = self._holder.node
         cause = f"the service is unavailable; on {node}: {self._changing()}"
+        cause += self._grace([self._holder])
         return finding("service-slow", self._unit, cause, "systemctl list-jobs", node)
 
     def ailing(self) -> Finding:
@@ -181,7 +183,7 @@ class _ServiceFindings:
             why, command, host = self._detailed(broken), self._log_hint(broken[0]), broken[0].node
             why += "; fix the problem there"
             if any(each.status is Status.BROKEN for each in broken):
-                why += f", then run `raftctl units reset-failed {self._name}`"
+                why += f", then run `raftctl units reset-failed {self._name}`{self._grace(broken)}"
         if len(broken) < len(self._standbys):
             if broken:
                 cause = f"a standby cannot take over; {why}"
@@ -298,6 +300,10 @@ class _ServiceFindings:
         host that has had the agent qualifies, because other members may be mere witnesses."""
         former = [each for each in self._service.former if each in self._answering - running]
         return (f"systemctl status {self._agent}", former[0]) if former else ("raftctl units", None)
+
+    def _grace(self, hosts: Iterable[Candidate]) -> str:
+        has_missed = any(self._service.report(each).missed_grace for each in hosts)
+        return f". {agents.grace_advice(self._name)}" if has_missed else ""
 
     def _changing(self) -> str:
         report = self._service.report(self._holder)

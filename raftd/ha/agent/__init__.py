@@ -18,7 +18,7 @@ The other modules fall into these groups:
 
 * **Eligibility.** `start_blockers` finds what would prevent a start. `eligibility` records
   failures, and `standby_recovery` makes a failed host eligible again. `required_disks` keeps a set
-  from starting without its replicated disks.
+  from starting without its replicated disks. `check_history` remembers failed health checks.
 * **The cluster.** `queue` makes all calls to the node, and `lock` adapts the client library for it.
   `lease_choice` chooses the TTL, and `reporting` publishes the agent's report. The agents of one
   host share the results of their polling through `shared_queries`. `node_search` finds the node,

@@ -9,6 +9,7 @@ from functools import partial
 from raftd.errors import CallFailed
 from raftd.ha.agent import valid_settings
 from raftd.ha.agent.call_log import CallLog
+from raftd.ha.agent.check_history import CheckHistory
 from raftd.ha.agent.eligibility import Eligibility
 from raftd.ha.agent.former_locks import FormerLocks
 from raftd.ha.agent.lock import QueuePlace
@@ -35,6 +36,7 @@ from raftd.ha.local.stopper import Stopper
 from raftd.ha.local.turns import RELOAD
 from raftd.ha.systemd.unit import unescaped
 from raftd.workloads.agents import Report
+from raftd.workloads.services import FAILED_CHECK
 from raftd.workloads.status import Status
 
 POLL_S = 1.0
@@ -61,6 +63,7 @@ class Agent:
         self._queries = SharedQueries(queue, host, files)
         self.maintenance_mode = MaintenanceMode(queue, self.tenure)
         self.eligibility = Eligibility()
+        self.history = CheckHistory(settings, queue, files)
         self.crash_limit = settings.crashes
         self.blockers = StartBlockers(self.runner, queue, host, files)
         self.state = State.NEW
@@ -129,11 +132,14 @@ class Agent:
                 self.queue.publish_status(place, queue_status)
 
     def report(self, failure: str = "") -> None:
+        has_failed_check = self.eligibility.failure.startswith(FAILED_CHECK)
         known = Report(
             failure=failure,
             settings=self._set_warning,
             failed_jobs=self.runner.failed_jobs if self.is_running else (),
             notify_failure=self.notifications.failure,
+            check_series=self.history.last.series,
+            missed_grace=self.history.last.missed_grace and has_failed_check,
         )
         check = self.standby_check if self.state in {State.HELD, State.WAITING} else self._check
         self._reporting.publish(self.state, self.runner, self.blockers, check, known)

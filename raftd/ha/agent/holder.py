@@ -188,6 +188,8 @@ class HolderStates:
         old, now = self._agent.eligibility, self._host.now()
         run_s = None if self._up_since is None else now - self._up_since
         self.is_flap |= why.event is Event.HUNG and run_s is not None
+        if why.event is Event.HUNG:
+            self._agent.history.record_failure(was_steady=self._health.was_steady)
         if why.event not in FAILURES:
             new = old.after_run(run_s)
         elif self._has_external_cause or self._blockers.has_external_fault():

@@ -11,6 +11,9 @@ from raftd.ha.agent.states import Event, Interrupt
 from raftd.ha.base.wait import Wait
 from raftd.workloads.services import FAILED_CHECK
 
+STEADY_S = 60.0
+"""A check that passes this long after a start ends a series of failures."""
+
 
 class HolderHealth:
     """The health of the set during one period in which this host has the lock."""
@@ -19,6 +22,7 @@ class HolderHealth:
         self._agent = agent
         self._is_tolerated = False
         """The set continues after the failure of `Agent.service_check`, which is not required."""
+        self.was_steady = False
 
     @property
     def is_ailing(self) -> bool:
@@ -65,10 +69,16 @@ class HolderHealth:
         if check.settings.required:
             self.stop_if_hung()
         self._is_tolerated = bool(check.failure)
+        check.grace_s = self._agent.history.grace_s
         check.poll()
+        if check.has_passed:
+            self._agent.history.record_pass(is_local=True)
+            self.was_steady |= check.state.passed_at >= check.state.began_at + STEADY_S
         return check.has_passed or self._is_tolerated
 
     def stop_if_hung(self) -> None:
         """Raise Interrupt if the check of a service has failed."""
         if self.failure:
+            if (check := self._agent.service_check) and not check.has_passed:
+                self._agent.host.log(f"<4>{self._agent.history.record_missed_grace()}")
             raise Interrupt(Event.HUNG, f"{self._agent.name} {self.failure}", self.failure)

@@ -25,8 +25,9 @@ from raftd.errors import CallFailed, Invalid, NoQuorum
 from raftd.ha.agent.decisions import Placement
 from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.base.margins import Margins
-from raftd.workloads import preferences, services
+from raftd.workloads import agents, preferences, services
 from raftd.workloads.keys import (
+    AGENTS,
     DRAINED,
     HOLDERS,
     MOVES,
@@ -140,6 +141,10 @@ class Queue:
 
     def page(self, prefix: str) -> calls.KeysPage:
         return self._do(calls.keys(prefix, stale=True))
+
+    def reports(self) -> dict[int | None, agents.Report]:
+        """Return the reports of the unit's agents by their leases."""
+        return {e.lease: agents.decode(e.value) for e in self.page(f"{AGENTS}{self.unit}/").items}
 
     def member_hosts(self) -> dict[str, str]:
         """Return a map from each member's host name or IP address to the member's name."""

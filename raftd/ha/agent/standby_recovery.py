@@ -1,8 +1,9 @@
 """`StandbyRecovery`: how a standby on which the set has failed becomes eligible again.
 
 It offers itself while the holder is unhealthy. It forgets its failures when an administrator runs
-`raftctl units reset-failed`, which overwrites the host's entry in the queue. Both change only
-the host's own status, so agents of all releases still agree on which host should run the set.
+`raftctl units reset-failed`, which overwrites the host's entry in the queue. It also forgets a
+failed check whose cause seems to have been shared. All of this changes only the host's own status,
+so agents of all releases still agree on which host should run the set.
 """
 
 from __future__ import annotations
@@ -13,8 +14,9 @@ from raftd.errors import CallFailed
 from raftd.ha.agent.agent import POLL_S, Agent
 from raftd.ha.agent.eligibility import Eligibility
 from raftd.ha.agent.lock import QueuePlace
-from raftd.workloads import agents, keys
-from raftd.workloads.services import Candidate
+from raftd.ha.local.settings import GRACE_S
+from raftd.workloads.agents import CHECK_PASSES, Report
+from raftd.workloads.services import FAILED_CHECK, Candidate
 from raftd.workloads.status import Status
 
 
@@ -27,8 +29,8 @@ class StandbyRecovery:
 
     def poll(self, place: QueuePlace) -> None:
         agent, now = self._agent, self._agent.host.now()
-        own = agent.eligibility
-        if not (own.is_broken or own.is_backing_off(now)) or now < self._poll_at:
+        own, is_extended = agent.eligibility, agent.history.last.default_grace_s > GRACE_S
+        if not (own.is_broken or own.is_backing_off(now) or is_extended) or now < self._poll_at:
             return
         self._poll_at = now + POLL_S
         with suppress(CallFailed):
@@ -38,23 +40,35 @@ class StandbyRecovery:
                 agent.host.log("an administrator reset the failure state of this host")
                 agent.set_eligibility(Eligibility())
                 place.set_state(Status.WAITS)
-            elif queue and own.is_broken and now >= own.offers_at:
-                self._update_offer(queue[0])
+            elif any(each.lease == place.lease for each in queue[1:]):
+                reports = agent.queue.reports()
+                holder = reports.get(queue[0].lease, Report())
+                if own.is_broken and now >= own.offers_at:
+                    self._update_offer(queue[0], holder)
+                self._follow_check(holder, [reports[e] for e in reports if e != place.lease])
 
-    def _update_offer(self, holder: Candidate) -> None:
+    def _follow_check(self, holder: Report, others: list[Report]) -> None:
+        """End an extended grace period, and forget a failure of the check that others shared."""
+        agent, series = self._agent, self._agent.history.last.series
+        if passes := holder.check == CHECK_PASSES:
+            agent.history.record_pass(is_local=False)
+        peers = [each for each in others if series and each.check_series == series]
+        is_over = (passes and holder in peers) or (peers and agent.history.is_check_changed)
+        if is_over and agent.eligibility.failure.startswith(FAILED_CHECK):
+            how = "has changed" if agent.history.is_check_changed else "passes again"
+            agent.host.log(f"eligible again: the health check failed on several hosts, and {how}")
+            agent.set_eligibility(Eligibility())
+
+    def _update_offer(self, holder: Candidate, report: Report) -> None:
         """Offer this host while the holder is unhealthy. During a move, the offer does not change,
         so that it lasts until the start."""
         agent, eligibility = self._agent, self._agent.eligibility
-        if holder.status is Status.AILING or self._reports_failure(holder):
+        if holder.status is Status.AILING or report.failure:
             if not eligibility.is_offered:
                 agent.host.log(f"offering to retry {agent.name}: it is failing on {holder.node}")
             agent.set_offered(is_offered=True)
         elif holder.status is Status.RUNS or holder.status.is_held:
             agent.set_offered(is_offered=False)
-
-    def _reports_failure(self, holder: Candidate) -> bool:
-        item = self._agent.queue.get(keys.report_of(self._agent.name, holder.lease))
-        return item is not None and bool(agents.decode(item.value).failure)
 
 
 def _was_reset(place: QueuePlace, queue: list[Candidate]) -> bool:

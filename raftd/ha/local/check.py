@@ -46,6 +46,8 @@ class Check:
 
     def __init__(self, settings: CheckSettings, host: Host, files: Files) -> None:
         self.settings = settings
+        self.grace_s = settings.grace_s
+        """The grace period in effect, which a holder may extend."""
         self._host = host
         self._files = files
         self._work = {each: probe(settings, keeps_stdout=each) for each in (False, True)}
@@ -101,7 +103,7 @@ class Check:
 
     @property
     def _is_in_grace(self) -> bool:
-        is_early = self.state.probed_at < self.state.began_at + self.settings.grace_s
+        is_early = self.state.probed_at < self.state.began_at + self.grace_s
         return is_early and not (self.has_passed or self.failure)
 
     def poll(self) -> None:

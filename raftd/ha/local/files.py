@@ -13,6 +13,7 @@
 /run/raftd-elect/NAME.settings  The last valid settings, the state of the health check, and that of
 /run/raftd-elect/NAME.check     the notify command: JSON objects for the next process. Only root can
 /run/raftd-elect/NAME.notify    read them.
+/run/raftd-elect/NAME.history   Likewise, the failures of the check: see `CheckHistory`.
 /run/raftd-elect/AGENT.failed   Why the service AGENT failed. Its ExecStopPost= writes this file.
 /run/raftd-elect/sets.lock      Locked while a set is saved. Only root can open it.
 /run/raftd-elect/*.news         Results of queries that all agents share: see `SharedQueries`.
@@ -149,7 +150,7 @@ class Files(FenceFiles):
         if self._is_held:
             return True
         self._unlink(self._addresses)
-        for suffix in ("lease", "fenced", "settings", "check"):
+        for suffix in ("lease", "fenced", "settings", "check", "history"):
             remove(f"{self._permit}.{suffix}")
         if self._name in self.elected():
             if not os.path.lexists(settings.path_of(self._name)):

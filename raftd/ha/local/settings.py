@@ -20,6 +20,7 @@ from raftd.ha.base.margins import ADDRESS_TTL_S, Margins
 from raftd.ha.systemd.unit import ip_of
 
 DIRECTORY = "/etc/raftd/units"
+GRACE_S = 30.0
 _KINDS = ("command", "tcp", "http")
 NAMES = ("ttl", "stop_time", "fence", "max_crashes", "crash_window", "notify", "notify_timeout")
 CHECK_NAMES = (
@@ -53,7 +54,7 @@ class CheckSettings(NamedTuple):
     interval_s: float = 2.0
     timeout_s: float = 2.0
     failures: int = 3
-    grace_s: float = 30.0
+    grace_s: float = GRACE_S
     standby: bool | None = None
     verify: bool = True
     exclusive: bool = False
@@ -92,6 +93,8 @@ class Settings(NamedTuple):
     notify: str = ""
     """The shell command to run after this host has started or stopped the set."""
     notify_timeout_s: float = 30.0
+    pins_grace: bool = False
+    """The file explicitly sets the default `grace`, so it is never extended."""
 
     def margins_for(self, units: Collection[str]) -> Margins:
         """Return the times for the set of these units, provided that its lease can be direct."""
@@ -160,6 +163,7 @@ def from_table(table: Mapping[str, Any]) -> Settings:
         check,
         crashes,
         pins_ttl="ttl" in table and margins == Margins(),
+        pins_grace=check is not None and "grace" in table["check"] and check.grace_s == GRACE_S,
         notify=_target("notify", table["notify"]) if "notify" in table else "",
         notify_timeout_s=_seconds(table, "notify_timeout", Settings().notify_timeout_s, 0.1, 300),
     )

@@ -270,6 +270,8 @@ class Machine:
         self.file_state = "disabled"
         self.check_status: int | None = 0
         """None: the check hangs."""
+        self.warm_up_s = 0.0
+        """The check fails for this long after each start."""
         self.notified: list[dict[str, str]] = []
         """The variables of each run of the notify command."""
         self.notify_status, self.notify_s = 0, 0.1

@@ -211,7 +211,8 @@ class FakeHost(Host):
             return FakeProbe(
                 0, "\n".join(line for at, line in self._machine.journal if at >= since)
             )
-        return FakeProbe(self._machine.check_status)
+        is_warm = self.now() >= self._machine.active_at + self._machine.warm_up_s
+        return FakeProbe(self._machine.check_status if is_warm else 1)
 
     def fork_hook(self, work):
         machine, hook = self._machine, FakeProbe(None)
@@ -310,6 +311,7 @@ class FakeFiles(Files):
         if self._held is None:
             self._memory = None
             self.states.pop("check", None)
+            self.states.pop("history", None)
         return True
 
     def mark_held(self, *, is_held):
