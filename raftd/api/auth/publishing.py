@@ -5,7 +5,8 @@
                          earlier boot
     raftd/etcd/members/NODE   the URLs of its etcd port, if it has one: see endpoints.py
 
-A drain needs no quorum. Its key is written once a quorum is available.
+A drain needs no quorum. Its key is written once a quorum is available. The leader deletes the key
+after the node has been removed.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ async def publish_node(
 ) -> None:
     """Keep this node's keys up to date until cancelled. `boot` is None if the ID is unknown."""
     name = node.name.encode()
-    is_routine = False
+    is_routine, state, swept = False, node.core.state, None
     while True:
         drained = node.core.disk.standing.drained
         try:
@@ -39,6 +40,11 @@ async def publish_node(
             await set_key(store, MEMBERS + name, urls, stale=True)
             if boot and (await _has_keys(store, keys.JOBS) or await _has_keys(store, keys.AGENTS)):
                 await set_key(store, BOOTS + name, boot, stale=False)
+            if state.leader == node.name and (members := state.configuration) != swept:
+                for item in (await store.range(DRAINED, caller=DAEMON, timeout=TIMEOUT)).items:
+                    if not members.has(item.key.removeprefix(DRAINED).decode(errors="replace")):
+                        await store.delete(item.key, caller=DAEMON, timeout=TIMEOUT)
+                swept = members
         except CallFailed:
             await trio.sleep(RETRY_INTERVAL)
             continue

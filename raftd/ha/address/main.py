@@ -13,6 +13,7 @@ the lease of its agent is about to expire, but keeps running: see maintainer.py.
 from __future__ import annotations
 
 import _signal as signal  # type: ignore[import-not-found]
+import os
 import select
 import sys
 import time
@@ -87,6 +88,7 @@ def _keep(name: str, warn: Callable[[str], None], debug: Callable[[str, str], No
     finally:  # no signal can interrupt this block
         Kernel().remove(*maintainer.place)  # a new socket: a signal can interrupt a request
         withdraw(name)  # a killed process may have left the address elsewhere
+        _report_conflicts(str(wanted.ip), ())
         debug(f"removed {wanted.ip}: the process is exiting", "")
 
 
@@ -130,8 +132,12 @@ def _now() -> float:
 
 
 def _report_conflicts(ip: str, conflicts: Sequence[bytes]) -> None:
-    with suppress(OSError), open(f"{DIRECTORY}/{ip}", "w") as file:  # noqa: PTH123
-        file.writelines(f"{mac.hex(':')}\n" for mac in conflicts)
+    with suppress(OSError):
+        if not conflicts:
+            os.unlink(f"{DIRECTORY}/{ip}")  # noqa: PTH108
+            return
+        with open(f"{DIRECTORY}/{ip}", "w") as file:  # noqa: PTH123
+            file.writelines(f"{mac.hex(':')}\n" for mac in conflicts)
 
 
 def _print(line: str) -> None:

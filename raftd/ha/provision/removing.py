@@ -156,6 +156,8 @@ class Removal:
             if own.settings in self.deletes:
                 own.delete(own.settings)
             systemctl("daemon-reload")
+            if not self._files.guarded():
+                own.delete(own.pending.with_name(name))  # the permit
             with suppress(Failure):  # systemd has already unloaded the units that did not fail
                 systemctl("reset-failed", "--", agent, *filter(ip_of, self._members))
             if self.is_member:

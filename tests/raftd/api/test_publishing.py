@@ -38,6 +38,16 @@ async def test_the_key_follows_a_drain_even_without_a_quorum(autojump_clock, tmp
         assert await values(leader, key, 8) == []
 
 
+async def test_the_leader_deletes_the_drain_of_a_former_member(autojump_clock, tmp_path):
+    async with running(tmp_path, raft=CALM) as cluster:
+        leader = await cluster.leader()
+        member = (await cluster.followers())[0].name.encode()
+        for name in (member, b"former"):
+            await Store(leader.node).put(b"raftd/drained/" + name, name, **AS_DAEMON)
+        start(leader)
+        assert await values(leader, b"raftd/drained/", 1) == [member]
+
+
 async def test_a_boot_is_written_only_if_there_are_jobs(autojump_clock, tmp_path):
     async with running(tmp_path, raft=CALM) as cluster:
         leader = await cluster.leader()
