@@ -163,7 +163,7 @@ def use(session: CommandSession, name: str, mkfs: bool, yes: bool) -> None:
     """Declare this host's copy of NAME the current one.
 
     For a new disk, run this once with --mkfs, on the host whose directory has the data. Both copies
-    must be blank. The import asks for confirmation if the peer's directory is much larger, or if
+    must be blank. The import asks for confirmation if the peer's directory is larger, or if
     links lead to data outside the directory.
 
     Without --mkfs, the command recovers from the loss of the current copy: it shows which writes

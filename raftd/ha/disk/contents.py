@@ -15,7 +15,7 @@ from raftd.ha.disk.copy import Copy
 
 File = tuple[str, os.stat_result]
 _NOT_DATA = ("/etc", "/usr", "/run", "/dev", "/proc", "/sys", "/var/log", "/var/cache")
-"""Each host has its own files in these directories, so links to them are harmless."""
+"""Each host has its own files here, so links are harmless. However, /usr/local often has data."""
 
 
 def walk(top: str) -> Iterator[File]:
@@ -62,7 +62,7 @@ def mapped_files(top: str) -> Iterator[tuple[str, str]]:
 def outside_links(copy: Copy, files: Iterable[File]) -> Iterator[tuple[str, str]]:
     """Yield each link to data that is not replicated, with its target, unless it was accepted."""
     others = (copies.find(each.removesuffix(".json")) for each in names_in(copies.SAVED))
-    harmless = {*_NOT_DATA, *(each.record.directory for each in (copy, *others) if each)}
+    harmless = {each.record.directory for each in (copy, *others) if each}
     accepted = [*map(str.strip, text_of(copy.saved("links")).lstrip("\ufeff").splitlines())]
     harmless.update(filter(None, accepted))
     for path, each in files:
@@ -71,7 +71,8 @@ def outside_links(copy: Copy, files: Iterable[File]) -> Iterator[tuple[str, str]
                 target = Path(os.path.realpath(path, strict=True))
                 shown = _readable(str(target))
                 is_data = (target.is_dir() or target.is_file()) and shown not in accepted
-                if is_data and not any(map(target.is_relative_to, harmless)):
+                system = () if target.is_relative_to("/usr/local") else _NOT_DATA
+                if is_data and not any(map(target.is_relative_to, (*harmless, *system))):
                     yield _readable(path), shown
 
 

@@ -16,6 +16,8 @@ from raftd.workloads.disks import MEASURING
 
 _MEASURE_S = 120.0
 """How long the import waits for the size of the peer's directory."""
+_NOISE_BYTES = 2 << 20
+"""Empty MariaDB or PostgreSQL servers differ by up to 1 MiB. 100,000 integers add about 4 MiB."""
 _MAX_LINKS = 5
 
 
@@ -39,8 +41,9 @@ def create(store: Store, copy: Copy, lock: int, confirm: Confirm) -> str:
     _check_unused(path)
     directory.create(path)
     links = dict(contents.outside_links(copy, contents.walk(path)))
-    if warnings := _host_warning(store, copy) + _links_warning(links):
-        confirm(warnings.strip())
+    sizes, warning = _compare(store, copy)
+    if warnings := warning + _links_warning(links):
+        confirm(f"{path} contains {sizes}. {warnings}".strip())
     size_bytes, before = copy.size_bytes(), contents.fingerprint(path)
     drbd.down()
     if not drbd.is_blank():
@@ -58,7 +61,7 @@ def create(store: Store, copy: Copy, lock: int, confirm: Confirm) -> str:
     if links:
         accepted = {*text_of(copy.saved("links")).splitlines(), *links.values()}
         write_file(copy.saved("links"), "\n".join(sorted(accepted)))
-    return f"imported {path} into {name}; `raftctl disks` shows the progress of the initial sync"
+    return f"imported {path} into {name} ({sizes}); `raftctl disks` shows the initial sync"
 
 
 def _check_unused(path: str) -> None:
@@ -76,19 +79,18 @@ def _check_unchanged(path: str, fingerprint: int) -> None:
         )
 
 
-def _host_warning(store: Store, copy: Copy) -> str:
-    """Return a warning if the peer is more likely to have the data. Both directories may have
-    files, because installing a database server creates an empty database."""
+def _compare(store: Store, copy: Copy) -> tuple[str, str]:
+    """Return the sizes of both directories, and a warning if the peer may have the data.
+    Both may have files, because installing a database server creates an empty database."""
     path, peer = copy.record.directory, copy.peer
     own, end = contents.size_bytes(path), store.clock.now() + _MEASURE_S
-    advice = f"If {peer} has the service's data, run this command there instead. "
-    while (theirs := _size_on_peer(store, copy)) == MEASURING:
-        if store.clock.now() >= end:
-            return f"The replica daemon on {peer} has not reported the size of {path}. {advice}"
+    while (theirs := _size_on_peer(store, copy)) == MEASURING and store.clock.now() < end:
         store.clock.sleep(1)
-    if theirs > (own and own * 1.5 + 65536):
-        return f"{path} contains {size(own)} on this host, but {size(theirs)} on {peer}. {advice}"
-    return ""
+    other = size(theirs) if theirs >= 0 else "an amount that raftd-replica has not reported"
+    sizes = f"{size(own)} on this host, and {other} on {peer}"
+    if theirs == MEASURING or theirs > (own and own + min(own / 2 + 65536, _NOISE_BYTES)):
+        return sizes, f"If {peer} has the service's data, run this command there instead. "
+    return sizes, ""
 
 
 def _size_on_peer(store: Store, copy: Copy) -> int:

@@ -6,7 +6,9 @@ import random
 
 import pytest
 
+from raftd.ha.base.formats import size
 from raftd.ha.disk import contents, directory
+from raftd.ha.disk.copy import write_file
 from raftd.ha.disk.main import main
 from raftd.workloads import disk_rules as rules
 from raftd.workloads import disks
@@ -34,20 +36,28 @@ def data(host, monkeypatch):
 @pytest.mark.parametrize(
     "own, theirs, status",
     [
-        *((0, 0, 0), (0, -1, 0), (10, 500, 0), (39e6, 55e6, 0), (1e9, 39e6, 0)),
+        *((0, 0, 0), (0, -1, 0), (10, 500, 0), (1e9, 39e6, 0)),
         *((0, 1, 6), (10, 1e5, 6), (39e6, 70e6, 6), (10, disks.MEASURING, 6)),
+        # Debian 12's MariaDB and PostgreSQL, against an empty server and against 100,000 integers.
+        *((118171316, 119195115, 0), (119195115, 123391475, 6), (112 << 20, 136 << 20, 6)),
+        *((40012921, 40382382, 0), (40382382, 44194360, 6)),
     ],
 )
-def test_a_much_larger_directory_on_the_peer_needs_yes(raftctl, host, data, own, theirs, status):
+def test_a_larger_directory_on_the_peer_needs_yes(raftctl, host, data, own, theirs, status):
     os.truncate(data / "file", int(own))
     report = disks.Report(BLANK, directory_bytes=int(theirs))
     host.put("raftd/replicas/shop/node2", disks.encode(report))
-    assert raftctl(*USE).code == status
+    result = raftctl(*USE)
+    assert result.code == status
+    sizes = f"{size(int(own))} on this host, and {size(int(theirs)) if theirs >= 0 else 'an'} "
+    assert sizes in (result.err if status else result.out.decode())
     assert host.ran("mke2fs") == (status == 0)
     assert raftctl(*USE, "--yes").code == 0
 
 
-@pytest.mark.parametrize("target", ["file", ".", "link", "/none", "/etc/passwd", "/dev/null"])
+@pytest.mark.parametrize(
+    "target", ["file", ".", "link", "/none", "/etc/passwd", "/dev/null", "/usr"]
+)
 def test_a_harmless_link_is_imported(raftctl, host, data, target):
     (data / "link").symlink_to(target)
     assert (raftctl(*USE).code, host.current) == (0, ME)
@@ -63,6 +73,13 @@ def test_a_link_to_other_data_is_reported_until_it_is_accepted(raftctl, host, da
     assert f"{data}/link -> " in result.err
     assert raftctl(*USE, "--yes").code == 0
     assert not [*contents.outside_links(host.copy, contents.walk(str(data)))]
+
+
+def test_a_link_into_usr_local_is_reported_until_its_directory_is_accepted(raftctl, host, data):
+    (data / "link").symlink_to("/usr/local/bin")
+    assert f"{data}/link -> /usr/local/bin" in raftctl(*USE).err
+    write_file(host.copy.saved("links"), "/usr/local")
+    assert (raftctl(*USE).code, host.current) == (0, ME)
 
 
 def test_the_links_of_an_existing_disk_are_found(host, data, capsys, monkeypatch):
