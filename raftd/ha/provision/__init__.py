@@ -3,6 +3,7 @@
 request    Parses what the administrator asks for.
 existing   Reads the present setup, as a request or as a command line.
 plan       Validates the request against this host's units, and lists the changes.
+ordering   Omits the dependencies that would create an ordering cycle.
 conflicts  Validates the plan against the cluster and the network.
 effects    Finds what the plan would drop, stop or endanger.
 adding     Applies the plan, and waits for the agent.

@@ -19,6 +19,7 @@ from raftd.ha.local import settings
 from raftd.ha.local.admission import enabled_units, unsaved_sets, validate_set, wrapper_of
 from raftd.ha.local.files import Files
 from raftd.ha.local.settings import Settings
+from raftd.ha.provision.ordering import without_cycles
 from raftd.ha.provision.own_files import OwnFiles, as_toml
 from raftd.ha.provision.request import OPTIONS, Request
 from raftd.ha.systemd.unit import AGENT, DISK, TRIGGERS, check_loaded, ip_of
@@ -152,9 +153,13 @@ def _add_disks(
     directories = sorted({*earlier, *(each.record.directory for each in request.disks)})
     parts = [m.name for m in members if m.role in {"part", "triggered"} and not ip_of(m.name)]
     parts = [p for p in parts if p.endswith(".service") and "network.target" not in graph[p].before]
-    for unit in (name, *parts):
-        path = own.drop_in(unit)
-        for disk in request.disks:
+    paths = {unit: own.drop_in(unit) for unit in (name, *parts)}
+    for path in paths.values():
+        for each in directories:
+            wanted[path] = (wanted.get(path) or "[Unit]\n") + f"RequiresMountsFor={each}\n"
+    wanted |= without_cycles(name, graph, wanted)
+    for unit, path in paths.items():
+        for disk in (d for d in request.disks if f"={d.record.directory}\n" in wanted[path]):
             check_loaded(disk.mount, graph[disk.mount].load)
             if own.is_foreign(path) and disk.mount not in graph[unit].requires:
                 _refuse_foreign(path, f"lacks RequiresMountsFor={disk.record.directory}")
@@ -163,8 +168,6 @@ def _add_disks(
                     f"{unit} is running without the disk {disk.name}, whose mount would hide its"
                     " files: first stop it, or move it to another host"
                 )
-        for each in directories:
-            wanted[path] = (wanted.get(path) or "[Unit]\n") + f"RequiresMountsFor={each}\n"
 
 
 def _check_unit(request: Request, graph: Graph, own: OwnFiles) -> None:

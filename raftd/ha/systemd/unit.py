@@ -24,6 +24,7 @@ _NAMES = (
     *("ControlGroup", "Slice", "Type", "RemainAfterExit", "FragmentPath", "Triggers"),
     *("TriggeredBy", "ConditionResult", "ConditionTimestamp", "Before", "MainPID", "ControlPID"),
     *("ActiveEnterTimestampMonotonic", "DropInPaths", *_PULLS, *_PULLED_BY, *_STOPS_WITH, *_STOPS),
+    *("After", "DefaultDependencies"),
 )
 
 
@@ -71,6 +72,9 @@ class Unit(NamedTuple):
     """`since` on the monotonic clock."""
     is_oneshot: bool = False
     drop_ins: tuple[str, ...] = ()
+    after: tuple[str, ...] = ()
+    is_early: bool = False
+    """DefaultDependencies=no: the unit is designed to start before file systems are mounted."""
 
     @property
     def is_active(self) -> bool:
@@ -197,6 +201,8 @@ def _unit(block: str) -> Unit:
         since_s=int(found["ActiveEnterTimestampMonotonic"] or 0) / 1e6,
         is_oneshot=found["Type"] == "oneshot",
         drop_ins=names("DropInPaths"),
+        after=names("After"),
+        is_early=found["DefaultDependencies"] == "no",
     )
 
 

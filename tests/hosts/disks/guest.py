@@ -13,6 +13,7 @@ import subprocess
 from pathlib import Path
 
 from tests.hosts.package import debian
+from tests.hosts.package.ordering import ordering_cycles
 from tests.support.waiting import wait_until
 
 NETWORKS = {"raft": "192.0.2", "drbd": "198.51.100", "control": "203.0.113"}
@@ -48,7 +49,7 @@ END
 printf '%s\n' '[Unit]' DefaultDependencies=no '[Install]' WantedBy=sysinit.target '[Service]' \
     'ExecStart=busybox nc -ll -p 23 -e /bin/sh' >"$1/etc/systemd/system/shell.service"
 systemctl -q --root="$1" enable shell
-systemctl -q --root="$1" disable nfs-server nfs-client.target nfs-blkmap rpcbind rpcbind.socket
+systemctl -q --root="$1" disable nfs-server
 systemctl -q --root="$1" mask systemd-logind getty.target modprobe@.service e2scrub_reap
 cp "$2" "$1/root/raftd.deb"
 (cd "$1"; rm -rf etc/hostname var/cache/apt etc/systemd/system/timers.target.wants \
@@ -154,6 +155,11 @@ class Guest:
         self.sh("systemctl --no-block start --job-mode=replace-irreversibly poweroff.target")
         wait_until(lambda: not self.is_on, f"{self.name} has shut down", 85)
         self.power_off()
+
+    def assert_no_ordering_cycle(self, *units):
+        """systemd can order these units together, and has never had to break a cycle."""
+        assert not (found := ordering_cycles(self, *units)), found
+        self.sh("journalctl -q -p warning _PID=1 | grep 'ordering cycle'", 1)
 
     def pause(self, is_paused=True):
         self.is_paused = is_paused

@@ -20,7 +20,7 @@ def missing_disk(lab, a, b):
     lab.assert_silent()
     assert f"{a.name} has no running agent" in b.sh(_SEPARATE.removesuffix("--yes"), 6)
     b.sh("cmp -n 4096 /srv/log/lines /dev/zero; rm /srv/log/lines")
-    b.sh(f"{_CTL} units add writer --disk log")
+    b.sh(f"{_CTL} units set writer --disk log")
     lab.await_write(b)
     assert "Unchanged" in b.sh(f"{_CTL} units add writer")
     lab.restore()

@@ -60,6 +60,11 @@ def frozen_shutdown(share, a, b):
     share.lab.ctl("--timeout 60 units resume nfs-server")
 
 
+def shutdown(share, a, b):
+    a.shut_down()
+    share.await_server(b)
+
+
 def tracker_dies(share, a, b):
     a.sh("systemctl kill -s KILL nfsdcld")
     share.await_server(b)
@@ -71,7 +76,7 @@ def threads_stop(share, a, b):
 
 
 FAULTS = (move, move_and_back, tracker_dies, primary_dies, isolated_and_back, paused)
-FAULTS += (frozen_shutdown, threads_stop)
+FAULTS += (shutdown, frozen_shutdown, threads_stop)
 
 
 def different_scopes(share, a, b):
@@ -152,12 +157,15 @@ def nfs(lab, a, b):
         share.set_up()
         share.roles()
         until(lambda: "replica-nfs" not in lab.findings(), "the recipe causes no finding")
+        a.sh("systemctl is-active nfs-client.target")
+        a.assert_no_ordering_cycle("nfs-server.service")
         share.mount(FLOATING)
         for fault in FAULTS:
             roles, since = share.roles(), time.monotonic()
             fault(share, *roles)
             share.verify(fault.__name__, since)
         assert "replica-nfs" not in lab.findings()
+        lab.both(lambda each: each.assert_no_ordering_cycle("nfs-server.service"))
         for step in (different_scopes, permanent_address, unguarded):
             step(share, *share.roles())
         share.remove()
