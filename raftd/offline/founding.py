@@ -44,9 +44,10 @@ def first_index(last_index: int, time_ns: int, saved_ms: int = 0) -> int:
 
 
 def date_ms(info: Backup, first_index: int) -> int | None:
-    """Return when the first host chose `first_index`, if that index was ahead of its clock."""
+    """Return when the first host chose `first_index`, if that index was ahead of its clock.
+    raftd 0.5.0 and earlier add nothing to MIN_GAP, so their index has no date."""
     found = info.time_ms + first_index - info.last_included_index - MIN_GAP
-    return found if info.time_ms and found < first_index // INDEXES_PER_MS else None
+    return found if 0 < info.time_ms < found < first_index // INDEXES_PER_MS else None
 
 
 def new_cluster_id(config: Config, info: Backup, first_index: int) -> bytes:

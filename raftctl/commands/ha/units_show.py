@@ -48,6 +48,8 @@ def show(session: CommandSession, unit: str) -> None:
     command in the "Setup" line.
     """
     name = survey.unit_named(session, unit)
+    if Files("").elected() & {name, f"{unit}.target"} == {f"{unit}.target"}:
+        name = f"{unit}.target"  # the node may be down
     found: dict[str, Any] = {"unit": name, "hosts": None, "last_move": None, "preference": None}
     found["holder_ttl_ms"] = None
     silence, preference = None, Preference()
