@@ -105,6 +105,8 @@ class Report(NamedTuple):
     """Equal on hosts on which the check has stopped the service in succession. 0 if it has not."""
     missed_grace: bool = False
     """The host's last failure was a start that never passed the check."""
+    awaited_holder: str = ""
+    """The node whose hold from before a restore or recovery keeps this host from starting."""
 
     @property
     def control_of(self) -> dict[str, str]:

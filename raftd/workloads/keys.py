@@ -17,6 +17,9 @@ FLAPS = "raftd/flaps/"
 DISK_USERS = "raftd/disk-users/"
 """See `disks_of`."""
 HOLDS = "raftd/holds/"
+RESUMES = "raftd/resumes/"
+"""An administrator has ended a hold of an earlier cluster. The key has a lease, so that no restore
+can bring it back."""
 MOVES = "raftd/moves/"
 """The value is the node that should run the unit next. An administrator's request has no lease. A
 preferred host's request for failback has the lease of its agent."""

@@ -17,18 +17,20 @@ from raftd.client import calls
 from raftd.client.values import Compare, Delete, Put, Txn
 from raftd.ha.base import text
 from raftd.ha.base.exit_codes import ExitCode
-from raftd.ha.base.failure import Failure
+from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.cluster import survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.systemd.unit import service_for
-from raftd.workloads import services
-from raftd.workloads.keys import HOLDS
+from raftd.workloads import agents, services
+from raftd.workloads.keys import AGENTS, HOLDS, RESUMES
 from raftd.workloads.services import ASKED, RESUMING, SAVED, Hold
 
 CONFIRM_S = 10.0
 """How long to wait for the holder's confirmation, unless --timeout is given."""
 _TTL_S = 60
 """The TTL of a request's lease, so that the request expires if this command is killed."""
+_FORCED_TTL_S = 7 * 86_400
+"""A forced resume after a restore also applies to standbys that join within this time."""
 
 
 @click.command(cls=Command, examples="raftctl units hold postgresql")
@@ -81,14 +83,19 @@ def resume(session: CommandSession, unit: str, force: bool) -> None:
     """
     name = survey.unit_named(session, unit)
     found = _read(session, name)
-    if found is None:
+    node = found.node if found else _awaited_holder(session, name, force=force)
+    if not node:
         _print(session, name, _holder(session, name), f"{name} is not held", held=False)
         return
-    node, message = found.node, f"{name} is no longer held"
+    if found is None:
+        lease = survey.do(session, calls.grant(_FORCED_TTL_S)).id
+        survey.do(session, calls.put(f"{RESUMES}{name}", node, lease))
+    message = f"{name} is no longer held"
     while found is not None and not _begin_resuming(session, name, found):
         found = _read(session, name)
     if found is not None and force:
         survey.do(session, calls.revoke(found.lease))
+    if force:
         message += f". Make sure that {node} is powered off: it may still be running {name}"
     elif found is not None and not _ends(session, name, found.lease):
         message = (
@@ -104,7 +111,18 @@ def _holder(session: CommandSession, name: str) -> str:
     return survey.queue_of(name, survey.units(session))[0].node
 
 
+def _awaited_holder(session: CommandSession, name: str, *, force: bool) -> str:
+    """Return the node with a hold from before a restore. Without `force`, raise Failure for it."""
+    for report in map(agents.decode, below(session, f"{AGENTS}{name}/").values()):
+        if report.awaited_holder:
+            if not force:
+                refuse(f"{name} may still be running, because {'; '.join(report.obstacles[:1])}")
+            return report.awaited_holder
+    return ""
+
+
 def _ask(session: CommandSession, name: str) -> Hold:
+    _awaited_holder(session, name, force=False)
     node = _holder(session, name)
     asked = Hold(node, ASKED, survey.do(session, calls.grant(_TTL_S)).id, int(time.time() * 1000))
     if _replace(session, name, None, asked):

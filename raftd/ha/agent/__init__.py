@@ -25,7 +25,7 @@ The other modules fall into these groups:
   and `call_log` logs failed calls. `inspection` adds local data and unreachable addresses to the
   report. `former_locks` releases the locks of units that have left the set.
 * **Placement.** `maintenance_mode` keeps a set on its host, and `failback` brings it back.
-  `flapping` slows down the moves that a health check causes.
+  `flapping` slows down the moves that a health check causes. `remote_hold` outlasts a restore.
 * **Settings.** `valid_settings` keeps the last valid settings when the file becomes invalid.
 
 raftd.ha.local starts and stops the units. raftd.workloads defines the records in the store, and

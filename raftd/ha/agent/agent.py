@@ -138,6 +138,7 @@ class Agent:
             settings=self._set_warning,
             failed_jobs=self.runner.failed_jobs if self.is_running else (),
             notify_failure=self.notifications.failure,
+            awaited_holder=self.blockers.hold.awaited,
             check_series=self.history.last.series,
             missed_grace=self.history.last.missed_grace and has_failed_check,
         )
@@ -152,6 +153,8 @@ class Agent:
         """Update the blockers and log new ones. Forget the failures that a repair explains."""
         blockers = self.blockers
         before, links = blockers.found, blockers.links
+        if (place := self.tenure.place) is not None:
+            blockers.hold.poll(place, is_requested=self._queries.has_hold and not has_lock)
         if self.is_running:
             self.blockers.clear()
             return

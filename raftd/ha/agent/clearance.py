@@ -53,7 +53,7 @@ class Clearance:
         self._host.debug(decision.value, "decision")
         match decision:
             case Start.ALLOWED:
-                return True
+                return agent.is_running or self._blockers.hold.permits_start
             case Start.VETOED:
                 self._host.report_status(f"not starting {self._name}: {self._blockers.veto}")
                 agent.stop()  # a hold has left the guard open

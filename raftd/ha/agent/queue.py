@@ -156,6 +156,9 @@ class Queue:
 
         return self._do(_QuickCall(f"{NODE}.GetStatus", {}, read))
 
+    def cluster_id(self) -> str:
+        return str(self._do(_QuickCall(f"{NODE}.GetStatus", {}, dict))["status"]["cluster_id"])
+
     def write(self, *operations: Put | Delete, only_if: Sequence[Compare] = ()) -> bool:
         return self._do(calls.txn(Txn(only_if, operations))).succeeded
 

@@ -31,6 +31,8 @@ class SharedQueries:
         self._host = host
         self._files = files
         self._moves_and_drains: list[str] = []
+        self.has_hold = False
+        """The last result of `poll_requests` listed a hold of this unit."""
         self._revision = -1
         """The store's revision just before `_moves_and_drains` was read."""
         self._states: list[str] = []
@@ -44,8 +46,9 @@ class SharedQueries:
             keys = self._shared(f"{node}.requests", age_s, self._requests).splitlines()
         except CallFailed:
             return True
-        mine = (f"{HOLDS}{queue.unit}", f"{MOVES}{queue.unit}", f"{DRAINED}{node}")
-        return any(each in keys for each in mine)
+        self.has_hold = f"{HOLDS}{queue.unit}" in keys
+        mine = (f"{MOVES}{queue.unit}", f"{DRAINED}{node}")
+        return self.has_hold or any(each in keys for each in mine)
 
     def _requests(self) -> str:
         """Return the keys of all holds, moves and drains, one on each line. If the store's revision

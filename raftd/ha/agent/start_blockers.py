@@ -13,9 +13,11 @@ import re
 import socket
 from collections.abc import Collection, Sequence
 from contextlib import suppress
+from shlex import quote
 
 from raftd.errors import CallFailed
 from raftd.ha.agent.queue import Queue
+from raftd.ha.agent.remote_hold import RemoteHold
 from raftd.ha.agent.required_disks import RequiredDisks
 from raftd.ha.base.background import PeriodicTask
 from raftd.ha.base.exit_codes import ExitCode
@@ -80,6 +82,7 @@ class StartBlockers:
         self.foreign_disks: set[str] = set()
         """The units through which the set uses DRBD resources that raftd does not manage."""
         self.disks = RequiredDisks(runner, queue)
+        self.hold = RemoteHold(queue, host, files)
         self.clear()
 
     def clear(self) -> None:
@@ -111,6 +114,9 @@ class StartBlockers:
         if not has_lock or self.disks.vetoes:
             self.disks.poll(self._host.now())
         vetoes += self.disks.vetoes
+        if node := self.hold.awaited:
+            force = f"power it off and run `raftctl units resume --force {quote(self._queue.unit)}`"
+            vetoes.insert(0, f"{node} held it before the restore: let that host join, or {force}")
         self.veto = next(iter(vetoes), "")
         advice = "a floating address must be one that no host has"
         self.refusal = Failure(f"{taken[0]}: {advice}", ExitCode.REFUSED) if taken else None

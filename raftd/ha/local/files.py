@@ -22,6 +22,7 @@
 /etc/raftd/elected/NAME.users   A line for each unit outside the set that requires a mount of it,
                                 with the kind of its guard: Assert or Condition.
 /etc/raftd/elected/NAME.hold    The lease of a hold on this host.
+/etc/raftd/elected/NAME.holder  The node and the cluster ID of a hold on another host.
 /etc/raftd/elected/NAME.settings  The last valid settings, for the next boot. Only root can read it.
 
 These are in /etc because generators run before a separate /var is mounted. A running
@@ -89,6 +90,7 @@ class Files(FenceFiles):
         super().__init__(name, TOP if top is None else top)
         self._permit = f"{self._run}/{name}"
         self._hold = f"{self._saved}/{name}.hold"
+        self._holder = f"{self._saved}/{name}.holder"
         self._is_held = bool(numbers_in(self._hold))
         self._is_hold_synced = False
         self._addresses = _addresses_in(Files.members(self))
@@ -158,7 +160,7 @@ class Files(FenceFiles):
                     remove(f"{self._saved}/{self._name}.settings")
             return True
         remove(f"{self._permit}.notify")
-        for suffix in ("set", "users", "settings"):
+        for suffix in ("set", "users", "settings", "holder"):
             with suppress(OSError):  # the file means nothing without an agent
                 os.unlink(f"{self._saved}/{self._name}.{suffix}")
         overwrite(self._permit, b"unelected\n")  # the guards stay until systemd is reloaded
@@ -217,6 +219,15 @@ class Files(FenceFiles):
             self._create_directory()
             sync_directory(self._saved)
             self._is_hold_synced = True
+
+    def remote_hold(self) -> str:
+        return text_of(self._holder).strip()
+
+    def save_remote_hold(self, text: str) -> None:
+        if text:
+            self._replace(self._holder, f"{text}\n", sync=True)
+        else:
+            remove(self._holder)
 
     def mark_held(self, *, is_held: bool) -> None:
         """Tell the set's addresses whether their deadline is suspended."""

@@ -244,6 +244,7 @@ class FakeFiles(Files):
         super().__init__(machine.elected, "/nowhere")
         self._machine = machine
         self._held = self._members = None
+        self.holder = ""
         self.is_full = False
         self.reloads = 1
         self.reboot()
@@ -324,6 +325,16 @@ class FakeFiles(Files):
     def save_hold(self, lease):
         use_disk(self._machine)
         self._held = lease
+
+    def remote_hold(self):
+        use_disk(self._machine)
+        return self.holder
+
+    def save_remote_hold(self, text):
+        use_disk(self._machine)
+        if self.is_full:
+            raise OSError(28, "No space left on device")
+        self.holder = text
 
     def other_sets(self):
         use_disk(self._machine)

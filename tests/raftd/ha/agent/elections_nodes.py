@@ -4,6 +4,7 @@ handlers of its node, through memory."""
 from __future__ import annotations
 
 import math
+import shutil
 from collections import deque
 from contextlib import asynccontextmanager
 from functools import cache, partial
@@ -115,6 +116,20 @@ class Nodes:
         self._serve(name)
         self.streams[name] = set()
         self._restarting.remove(name)
+
+    async def replace_cluster(self):
+        """Like a restore, give the nodes a new cluster ID and no leases once the old ones are over."""
+        for name in NODES:
+            for each in self.streams.pop(name):
+                each.hang_up()
+            self.cluster[name].scope.cancel()
+        await trio.sleep(20)
+        self.cluster.cluster_id = b"%16d" % self._clock()
+        for name in NODES:
+            shutil.rmtree(self.cluster[name].directory)
+            await self.cluster.start(name)
+            self._serve(name)
+            self.streams[name] = set()
 
     def freeze_disks(self, *, are_frozen):
         for host in self.cluster.hosts.values():
