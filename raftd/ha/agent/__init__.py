@@ -23,7 +23,7 @@ The other modules fall into these groups:
   `lease_choice` chooses the TTL, and `reporting` publishes the agent's report. The agents of one
   host share the results of their polling through `shared_queries`. `node_search` finds the node,
   and `call_log` logs failed calls. `inspection` adds local data and unreachable addresses to the
-  report. `former_locks` releases the locks of units that have left the set.
+  report.
 * **Placement.** `maintenance_mode` keeps a set on its host, and `failback` brings it back.
   `flapping` slows down the moves that a health check causes. `remote_hold` outlasts a restore.
 * **Settings.** `valid_settings` keeps the last valid settings when the file becomes invalid.

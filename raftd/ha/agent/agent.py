@@ -11,7 +11,6 @@ from raftd.ha.agent import valid_settings
 from raftd.ha.agent.call_log import CallLog
 from raftd.ha.agent.check_history import CheckHistory
 from raftd.ha.agent.eligibility import Eligibility
-from raftd.ha.agent.former_locks import FormerLocks
 from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.agent.maintenance_mode import MaintenanceMode
 from raftd.ha.agent.queue import Queue
@@ -79,7 +78,8 @@ class Agent:
         self.service_check = self._check
         """The health check, if it runs only while the set runs here. Its failure stops the set.
         At most one of the two checks is set: see `find_set`."""
-        self._former_locks = FormerLocks(queue, self._stopper)
+        self._former_locks: set[str] = set()
+        self._locks_read_for: tuple[int, tuple[str, ...]] | None = None
         self._warning = ""
         """The last refusal that `warn` was given, so that each refusal is logged only once."""
         self._set_warning = ""
@@ -267,7 +267,20 @@ class Agent:
                 self.warn(self.find_set(wait).refusal)
             if self.tenure.has_lock and not self.tenure.hold:
                 with suppress(CallFailed):
-                    self._former_locks.release(self.tenure.lease, self.runner.other_locks, wait)
+                    self._release_former_locks(wait)
+
+    def _release_former_locks(self, wait: Wait) -> None:
+        """Release the locks of stopped former members, even if an earlier process took them."""
+        queue, lease, needed = self.queue, self.tenure.lease, self.runner.other_locks
+        if self._locks_read_for != (lease, needed):
+            former = queue.locks_of(lease) - {self.name, *needed}
+            held = {each for each in former if queue.has_lock(lease, each)}
+            if awaited := former - held:  # their units may be running here for another set
+                queue.unclaim(lease, sorted(awaited))
+            self._former_locks, self._locks_read_for = held, (lease, needed)
+        if self._former_locks and (unused := self._stopper.unused_locks(self._former_locks, wait)):
+            queue.unclaim(lease, sorted(unused))
+            self._former_locks -= unused
 
     def warn(self, refusal: Failure | None) -> None:
         if refusal is not None and str(refusal) != self._warning:

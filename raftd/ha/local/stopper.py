@@ -44,11 +44,9 @@ class Stopper:
         unused = locks - runner.locks_in_use()
         if not unused or self._host.now() < self._verify_at:
             return set()
-        names = sorted(each for each in unused if each.endswith(".service"))
-        (graph := runner.graph(wait)).load(names)
-        for name in names:
-            member = SetUnit(name, "part", group=graph[name].group)
-            if not (graph[name].has_ended and self._confirm(member)):
+        for name in sorted(each for each in unused if each.endswith(".service")):
+            [unit] = runner.systemctl.show([name], wait)
+            if not (unit.has_ended and self._confirm(SetUnit(name, "part", group=unit.group))):
                 self._verify_at = self._host.now() + VERIFY_S
                 unused -= lock_names(name)
         return unused - runner.locks_in_use()

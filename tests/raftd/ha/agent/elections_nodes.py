@@ -118,7 +118,7 @@ class Nodes:
         self._restarting.remove(name)
 
     async def replace_cluster(self):
-        """Like a restore, give the nodes a new cluster ID and no leases once the old ones are over."""
+        """Like a restore, give the nodes a new cluster ID and no leases, after a pause."""
         for name in NODES:
             for each in self.streams.pop(name):
                 each.hang_up()
