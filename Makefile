@@ -45,7 +45,8 @@ help:
 	@echo 'make test-system   those packages in booted Debian systems (as root); test-system-all: also'
 	@echo '             the tests that take long'
 	@echo 'make test-chaos   elected services on booted hosts, under random faults (as root); SEED=,'
-	@echo '             MINUTES=, SUITE=trixie, MIXED=1 (one host runs raftd 0.5.0)'
+	@echo '             MINUTES=, SUITE=trixie, MIXED=1 (one host runs raftd 0.5.0); with ROUTINE=1,'
+	@echo '             COMMANDS=300 commands that change, copy and retire setups, without faults'
 	@echo 'make test-damage   damages files and units on booted hosts, and reboots them if the status'
 	@echo '             stays OK (as root); SEED=, COUNT=40, SUITE=trixie, ONLY=REGEX'
 	@echo 'make test-fence   fencing with a watchdog in QEMU, and under load (as root); FENCE_MINUTES='
@@ -188,6 +189,7 @@ test-system: deb $(VENV)/dev.stamp
 
 test-chaos: deb $(VENV)/dev.stamp
 	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.chaos $(if $(MIXED),--mixed) \
+		$(if $(ROUTINE),--routine) $(call option,COMMANDS,commands) \
 		$(call option,SEED,seed) $(call option,MINUTES,minutes) $(call option,SUITE,suite)
 
 test-damage: deb $(VENV)/dev.stamp

@@ -14,4 +14,5 @@ failover     the properties that only a real failover can check
 explanations one fault at a time, and what `raftctl explain` must report about it
 false_alarms which faults can explain a finding about the setup
 lab          the hosts, with the observer and the properties at work
+routine      a mode of its own, with an administrator's commands instead of faults
 """

@@ -5,6 +5,9 @@
 The seed chooses the actions and their pauses. Which host holds a set also depends on timing.
 With an odd seed, the sets also use notify, check.required = false and check.successes.
 The status is 1 if a property of tests/hosts/chaos/properties.py does not hold.
+
+--routine runs an administrator's commands instead of faults, and checks the properties of
+tests/hosts/chaos/routine/properties.py. It uses only --seed, --suite and --commands.
 """
 
 from __future__ import annotations
@@ -31,6 +34,8 @@ from tests.hosts.chaos.failover import check_healing
 from tests.hosts.chaos.lab import Lab
 from tests.hosts.chaos.properties import Violation
 from tests.hosts.chaos.rounds import SHORTEST_ROUND_S, play
+from tests.hosts.chaos.routine import setups, tasks
+from tests.hosts.chaos.routine.lab import RoutineLab
 from tests.hosts.chaos.schedule import rounds
 from tests.hosts.package import debian, earlier
 from tests.hosts.package.hosts import Hosts
@@ -52,7 +57,10 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--suite", choices=debian.SUITES, default=debian.SUITES[0])
     parser.add_argument("--round", type=int, default=1, help="skip the rounds before this one")
     mixed = f"run the previous release on {EARLIER_HOST}"
-    parser.add_argument("--mixed", action="store_true", help=mixed)
+    modes = parser.add_mutually_exclusive_group()
+    modes.add_argument("--mixed", action="store_true", help=mixed)
+    modes.add_argument("--routine", action="store_true", help="change, copy and retire setups")
+    parser.add_argument("--commands", type=int, default=300, help="the length of --routine (300)")
     for name, known in (("shapes", shapes.SHAPES), ("actions", ACTIONS)):
         listed = f"only some of: {', '.join(known)}"
         parser.add_argument(
@@ -93,6 +101,8 @@ def start_agents(lab: Lab) -> None:
 
 def run(lab: Lab, options: argparse.Namespace) -> str:
     """Returns a summary. Raises Violation."""
+    if isinstance(lab, RoutineLab):
+        return tasks.run(lab, options.seed, options.commands)
     lab.hosts.add_client()
     lab.clients.create()
     lab.hosts.form_cluster("--tokens")
@@ -134,8 +144,9 @@ def report(lab: Lab, options: argparse.Namespace, error: Exception) -> None:
     for node, host in lab.hosts.items():
         (directory / f"{node}.journal").write_text(host.whole_journal())
     print(f"\nThe steps:\n{steps}\n\nVIOLATION: {error}\nThe journals are in {directory}.")
-    mixed = " MIXED=1" if options.mixed else ""
-    print(f"To repeat it: make test-chaos SEED={options.seed} SUITE={options.suite}{mixed}")
+    mode = " MIXED=1" if options.mixed else ""
+    mode += f" ROUTINE=1 COMMANDS={options.commands}" if options.routine else ""
+    print(f"To repeat it: make test-chaos SEED={options.seed} SUITE={options.suite}{mode}")
 
 
 def boot(options: argparse.Namespace, stack: ExitStack) -> Lab:
@@ -147,6 +158,9 @@ def boot(options: argparse.Namespace, stack: ExitStack) -> Lab:
         return stack.enter_context(debian.installed(shapes.system(options.suite), copy))
 
     tree = install(os.environ[debian.PACKAGE], "raftd.deb")
+    if options.routine:
+        shapes.install(tree, setups.SERVICES.values())
+        return RoutineLab(stack.enter_context(Hosts.boot(tree, shared, shared)))
     chosen = [shapes.SHAPES[name] for name in options.shapes]
     if not (tree / "lib/systemd/system/raftd-fence@.service").exists():
         say("this package has no fencing")
@@ -174,7 +188,7 @@ def main() -> int | str:
         return reason
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # leave no hosts behind
     say(f"seed {options.seed}, {options.suite}")
-    for action in options.actions.copy():
+    for action in () if options.routine else options.actions.copy():
         if reason := troubles.why_not(action):
             say(f"skipping {action}: {reason}")
             options.actions.remove(action)

@@ -36,6 +36,9 @@ LINGERING = {"elections-frequent", "disk-slow", "restart-pending", "service-flap
 third lasts after a library update, until an address moves or the fence keeper is restarted.
 The fourth lasts for up to five minutes after checks have moved a set three times."""
 
+Work = list[tuple[Callable[[], None], float]]
+"""What each observing thread repeats, and its pause in seconds."""
+
 
 class Lab:
     def __init__(self, hosts: Hosts, shapes: Sequence[Shape]) -> None:
@@ -78,15 +81,18 @@ class Lab:
         self._errors: list[Exception] = []
         self._is_over = threading.Event()
 
-    @contextmanager
-    def observed(self) -> Iterator[None]:
+    def work(self) -> Work:
         work = [(self._check_holders_and_answers, LOOK_S), (self._check_status, STATUS_S)]
         work.append((self.clients.connect_booted_hosts, LOOK_S))
         work.append((self._check_alarms, 3 * STATUS_S))
         work += [(partial(self.observer.ask, each), ASK_S) for each in self.shapes]
         if any(each.is_fenced for each in self.shapes):
             work.append((self._check_watchdogs, LOOK_S))
-        threads = [threading.Thread(target=self._repeat, args=each) for each in work]
+        return work
+
+    @contextmanager
+    def observed(self) -> Iterator[None]:
+        threads = [threading.Thread(target=self._repeat, args=each) for each in self.work()]
         for thread in threads:
             thread.start()
         try:

@@ -90,7 +90,7 @@ class Shape(NamedTuple):
         return next((path for path in self.files if path.endswith("/address.conf")), None)
 
 
-def _server(name: str, port: int, page: str = "/etc/debian_version") -> str:
+def serving(name: str, port: int, page: str = "/etc/debian_version") -> str:
     return f"[Service]\nType=notify\nExecStart=/usr/local/bin/{name} {port} {page}\n"
 
 
@@ -101,7 +101,7 @@ def _needs(how: str, *addresses: str) -> str:
 
 def _with_mount(name: str, port: int, address: str, settings: str) -> Shape:
     where = f"/srv/{name}"
-    server = _server(name, port, f"{where}/page")
+    server = serving(name, port, f"{where}/page")
     files = {
         f"{UNITS}/{name}.service": f"[Unit]\nRequiresMountsFor={where}\n{server}{_INSTALL}",
         f"{UNITS}/{name}.service.d/address.conf": _needs("Wants", address),
@@ -117,7 +117,7 @@ _PLAIN = Shape(
     "plain.service",
     "plain.service",
     # It ignores the request to stop, so it must be killed.
-    {f"{UNITS}/plain.service": f"{_server('plain', 8001)}KillSignal=SIGWINCH\nTimeoutStopSec=8\n"},
+    {f"{UNITS}/plain.service": f"{serving('plain', 8001)}KillSignal=SIGWINCH\nTimeoutStopSec=8\n"},
     port=8001,
 )
 _RESTARTING = Shape(
@@ -127,7 +127,7 @@ _RESTARTING = Shape(
     # With this pause, systemd never reaches its start limit, so the unit never counts as failed.
     {
         f"{UNITS}/restarting.service": (
-            f"{_server('restarting', 8006)}Restart=always\nRestartSec=3\n{_INSTALL}"
+            f"{serving('restarting', 8006)}Restart=always\nRestartSec=3\n{_INSTALL}"
         )
     },
     port=8006,
@@ -153,7 +153,7 @@ _SOCKET = Shape(
     "socket.service",
     {
         f"{UNITS}/socket.target": "[Unit]\nWants=socket.socket\n",
-        f"{UNITS}/socket.service": f"[Unit]\nPartOf=socket.target\n{_server('socket', 0)}",
+        f"{UNITS}/socket.service": f"[Unit]\nPartOf=socket.target\n{serving('socket', 0)}",
         f"{UNITS}/socket.socket": (
             "[Unit]\nPartOf=socket.target\n[Socket]\nListenStream=0.0.0.0:8002\n"
             "ListenStream=/run/listens\nRemoveOnStop=yes\n"
@@ -170,7 +170,7 @@ _ADDRESSES = Shape(
     "balancer.service",
     {
         f"{UNITS}/addresses.target": _needs("Wants", "192.0.2.12", f"{PREFIX}13"),
-        f"{UNITS}/balancer.service": f"{_server('addresses', 8004)}{_INSTALL}",
+        f"{UNITS}/balancer.service": f"{serving('addresses', 8004)}{_INSTALL}",
     },
     port=8004,
     addresses=("192.0.2.12", f"{PREFIX}13"),
@@ -181,7 +181,7 @@ _VIP = Shape(
     "vip",
     "raftd-address@192.0.2.15-24.service",
     "vip.service",
-    {f"{UNITS}/vip.service": f"{_server('vip', 8008)}{_INSTALL}"},
+    {f"{UNITS}/vip.service": f"{serving('vip', 8008)}{_INSTALL}"},
     port=8008,
     addresses=("192.0.2.15",),
     only_addresses_move=True,

@@ -1,0 +1,67 @@
+"""Each property of routine work accepts a correct cluster, and rejects a faulty one."""
+
+import pytest
+
+from tests.hosts.chaos.properties import Violation
+from tests.hosts.chaos.routine import properties
+from tests.hosts.chaos.routine.setups import IPS, Cluster, Setup, unit_of
+
+SHOP, IP, DROPPED = "shop.service", IPS[1], IPS[2]
+RUNNING = {("node1", SHOP): "a", ("node1", IP): "b"}
+KEYS = [
+    *(f"raftd/units/{lock}/1f" for lock in (SHOP, unit_of(IP), f"raftd-address@{IP}")),
+    f"raftd/agents/{SHOP}/1f.json",
+    f"raftd/services/{SHOP}",
+    "raftd/boots/node1",
+]
+SET_FILE = f"/etc/raftd/elected/{SHOP}.set"
+
+
+@pytest.fixture
+def cluster():
+    cluster = Cluster()
+    cluster.setups[SHOP]["node1"] = Setup(SHOP, frozenset({IP}))
+    return cluster
+
+
+@pytest.mark.parametrize("resource", [SHOP, IP])
+def test_nothing_runs_on_two_hosts(resource):
+    properties.check_single([*RUNNING, ("node2", DROPPED)])
+    with pytest.raises(Violation, match=f"{resource} runs on two hosts"):
+        properties.check_single([*RUNNING, ("node2", resource)])
+
+
+@pytest.mark.parametrize("after", [{}, {("node1", IP): "restarted"}, {("node2", IP): "b"}])
+def test_a_stop_a_restart_and_a_move_must_be_named(cluster, after):
+    stopped = properties.interrupted(RUNNING, {("node1", SHOP): "a", **after})
+    properties.check_named(stopped, properties.named_in(f"{SHOP} has moved", cluster, "node1"))
+    with pytest.raises(Violation, match=f"command: {IP} on node1$"):
+        properties.check_named(stopped, properties.named_in(f"run `{SHOP}`", cluster, "node1"))
+
+
+@pytest.mark.parametrize(
+    "others", [[], [("node2", IP)], [("node1", IP), ("node1", DROPPED)]], ids=str
+)
+def test_a_set_runs_completely_and_nothing_else_runs(cluster, others):
+    properties.check_placement(cluster, RUNNING)
+    with pytest.raises(Violation):
+        properties.check_placement(cluster, [("node1", SHOP), *others])
+
+
+@pytest.mark.parametrize(
+    "key", [f"units/{unit_of(DROPPED)}/1f", f"units/{SHOP}/2e", "holders/wiki.service", "drained/x"]
+)
+def test_no_stray_lock_or_key_remains(cluster, key):
+    properties.check_keys(cluster, KEYS)
+    with pytest.raises(Violation, match=r"stray keys: \['"):
+        properties.check_keys(cluster, [*KEYS, f"raftd/{key}"])
+
+
+@pytest.mark.parametrize(
+    "files",
+    [{"/etc/raftd/units/wiki.toml": ""}, {f"/run/{DROPPED}-24.deadline": ""}, {SET_FILE: DROPPED}],
+)
+def test_no_stray_file_remains(cluster, files):
+    properties.check_files(cluster, "node1", {SET_FILE: IP})
+    with pytest.raises(Violation, match="stray files"):
+        properties.check_files(cluster, "node1", files)
