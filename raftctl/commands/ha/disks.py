@@ -32,6 +32,7 @@ from raftd.ha.disk.copy import load, locked
 from raftd.ha.disk.directory import check_path
 from raftd.ha.disk.store import Store
 from raftd.ha.disk.survey import survey
+from raftd.ha.disk.users import entry
 from raftd.ha.systemd.unit import elected_name
 from raftd.workloads.disks import CURRENT, SYNCING, Disk, Report
 
@@ -224,6 +225,8 @@ def separate(session: CommandSession, name: str, unit: str, yes: bool) -> None:
     the disk for UNIT.
     """
     with _changing(session, name) as (store, _):
+        if not entry(store, elected_name(unit))[1] and entry(store, f"{unit}.target")[1]:
+            unit += ".target"
         message = separating.separate(store, elected_name(unit), partial(_confirm, name, yes))
     _print(session, name, message)
 

@@ -151,8 +151,8 @@ class Reporting:
         work = partial(self._review_files, [*runner.units.values()])
         review = self._review.poll(self._host.now(), work)
         dropped = [
-            f"{ip} has left the set, and disappears at the next failover: repeat `raftctl units"
-            f" add`, or run `systemctl stop {quote(each.name)}`"
+            f"{ip} has left the set, and disappears at the next failover: restore it with"
+            f" `raftctl units set --address`, or run `systemctl stop {quote(each.name)}`"
             for each in runner.former
             if (ip := ip_of(each.name))
         ]
