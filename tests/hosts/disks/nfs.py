@@ -6,10 +6,17 @@ from contextlib import closing, contextmanager
 from tests.hosts.disks.lab import note, until
 from tests.hosts.disks.nfs_lab import CONFIG, FLOATING, Share, isolate_during_commit
 from tests.hosts.disks.scenarios import scenario
+from tests.hosts.package.ordering import ordering_cycles
 
 _IS_FROZEN = "grep -E '101: .* s.{5}$' /proc/drbd"
 _IS_RELEASED = "grep '101: .* ro:Secondary' /proc/drbd"
 _RESTART = "systemctl restart raftd-replica@nfs"
+_WRITE_OLD_DROP_IN = r"""
+from raftd.ha.provision.own_files import OwnFiles
+own = OwnFiles("nfs-server.service")
+path = own.drop_in("rpc-svcgssd.service")
+own.write(path, own.found()[path] + "RequiresMountsFor=/srv/nfs\n")
+"""
 
 
 @contextmanager
@@ -17,6 +24,17 @@ def edited(guest, file, expression):
     guest.sh(f"sed -i.old '{expression}' {file}; {_RESTART}")
     yield
     guest.sh(f"mv {file}.old {file}; {_RESTART}")
+
+
+def cycle_repaired(share, a, b):
+    """An upgrade corrects the drop-in of raftd 0.5.0 while the server keeps running."""
+    before = a.sh(identify := "systemctl show -P InvocationID nfs-server srv-nfs.mount")
+    a.sh(f"cd /usr/lib/raftd; python3 -c '{_WRITE_OLD_DROP_IN}'; systemctl daemon-reload")
+    assert ordering_cycles(a, "nfs-server.service")
+    a.sh("DPKG_MAINTSCRIPT_PACKAGE=raftd /var/lib/dpkg/info/raftd.postinst configure 0.5.0; sync")
+    a.assert_no_ordering_cycle("nfs-server.service")
+    share.await_writes()
+    assert a.sh(identify) == before
 
 
 def move(share, a, b):
@@ -75,8 +93,8 @@ def threads_stop(share, a, b):
     share.await_server(b)
 
 
-FAULTS = (move, move_and_back, tracker_dies, primary_dies, isolated_and_back, paused)
-FAULTS += (shutdown, frozen_shutdown, threads_stop)
+FAULTS = (cycle_repaired, move, move_and_back, tracker_dies, primary_dies, isolated_and_back)
+FAULTS += (paused, shutdown, frozen_shutdown, threads_stop)
 
 
 def different_scopes(share, a, b):
