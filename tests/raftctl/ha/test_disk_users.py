@@ -119,3 +119,9 @@ def test_a_promotion_finds_a_dependency_that_the_agent_has_not_saved(cluster, st
     files.Files(APP).save([SetUnit(APP, "elected")], {})
     files.Files(APP).register()
     assert (users.record(store), users.record(store, promotes=True)) == ([], [APP])
+
+
+def test_separate_finds_a_target_without_its_suffix(raftctl, cluster):
+    cluster.keys[key := f"{keys.disks_of('web.target')}shop"] = cluster.keys[ENTRY]
+    assert raftctl("disks", "separate", "shop", "web", "--yes").code == 0
+    assert key not in cluster.keys
