@@ -101,6 +101,8 @@ class Report(NamedTuple):
     """The floating addresses that this standby does not reach, although it reaches the control."""
     probed_lease: int = 0
     """The lease of the holder to which `unreachable` applies."""
+    check_digest: str = ""
+    """A checksum of the check's port and path, or empty. Hosts may differ on purpose."""
     check_series: int = 0
     """Equal on hosts on which the check has stopped the service in succession. 0 if it has not."""
     missed_grace: bool = False

@@ -259,6 +259,8 @@ def _change(session: CommandSession, action: str, name: str, done: str, **parame
     answer = call()
     change: Change = answer["report"]
     is_removed = action == "remove" and change.get("index") is not None
+    if is_removed and queued:
+        members_units.dequeue(session, name)
     more: dict[str, Any] = {"next_step": members_units.cleanup(name, queued)} if is_removed else {}
     if session.json:
         more |= {"token": answer["token"]} if "token" in answer else {}

@@ -9,17 +9,19 @@ from __future__ import annotations
 
 import sys
 import time
+from contextlib import suppress
 from shlex import quote
 
+from raftctl.diagnosis.lost_addresses import LostAddresses
 from raftd.client import calls
-from raftd.client.values import Put, Txn
+from raftd.client.values import Compare, Delete, Put, Txn
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
 from raftd.ha.cluster import survey
 from raftd.ha.cluster.session import Session, fetch_status
 from raftd.ha.cluster.survey import Survey
-from raftd.workloads.keys import MOVES
+from raftd.workloads.keys import MOVES, place_of
 from raftd.workloads.services import Candidate, agent_of
 from raftd.workloads.status import Status
 
@@ -39,6 +41,17 @@ def queued_by(session: Session, node: str) -> Holders:
             print(f"raftctl: {clean(warning)}", file=sys.stderr)
         return {}
     return {unit: q[0] for unit, q in sorted(found.items()) if any(c.node == node for c in q)}
+
+
+def dequeue(session: Session, node: str) -> None:
+    """Take a removed node's standbys out of the queues. A lock that passed to one of them would be
+    unused until its lease expires. A standby that has already become the holder keeps its lock."""
+    with suppress(Failure):
+        for unit, (holder, *standbys) in survey.units(session, stale=True).items():
+            places = [Delete(place_of(unit, e.lease)) for e in standbys if e.node == node]
+            if places and not holder.status.is_held:
+                is_ahead = Compare(place_of(unit, holder.lease), ">", created=0)
+                survey.do(session, calls.txn(Txn([is_ahead], places)))
 
 
 def cleanup(node: str, units: Holders) -> str:
@@ -78,7 +91,9 @@ def _ask(session: Session, node: str, answering: set[str]) -> list[str]:
             continue
         if target.works and target.node in answering and target.node not in found.drained:
             targets[unit] = target.node
+    lost = LostAddresses(session, found.units)
     for unit, name in targets.items():
+        lost.warn(unit, node, name)
         survey.do(session, calls.txn(Txn([], [Put(f"{MOVES}{unit}", name)])))
     return list(targets)
 

@@ -8,6 +8,7 @@ from contextlib import suppress
 import click
 
 from raftctl.commands.ha import drain_strict
+from raftctl.diagnosis.lost_addresses import LostAddresses
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.completion import complete_members
 from raftctl.parsing.options import Command, pass_session
@@ -57,10 +58,13 @@ def drain(session: CommandSession, name: str | None, force: bool, strict: bool) 
     before: dict[str, list[Candidate]] = {}
     with suppress(Failure):  # a service may already have moved when the node responds
         before = survey.units(session, stale=True)
+    lost = LostAddresses(session, before)
     who = _call(session, "Drain", name, {"force": True} if force else {})
     if not session.json:
         session.printer.lines([clean(f"{who} is drained: it is not the leader")])
     units = _move_units(session, who, before)
+    for unit, each in units:
+        lost.warn(unit, who, each.node)
     reasons: list[str] = []
     if strict:
         reasons, units, _ = drain_strict.wait(session, who, dict(units))

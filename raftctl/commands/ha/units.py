@@ -13,6 +13,7 @@ from raftctl.commands.ha.units_hold import hold, resume
 from raftctl.commands.ha.units_reset import reset_failed
 from raftctl.commands.ha.units_show import show
 from raftctl.diagnosis import failback
+from raftctl.diagnosis.lost_addresses import LostAddresses
 from raftctl.output import table
 from raftctl.output.command_session import CommandSession
 from raftctl.output.table import Cell, Column
@@ -169,6 +170,7 @@ def move(session: CommandSession, unit: str, member: str) -> None:
     before = survey.queue_of(name, found.units)[0].node
     if before != node:
         _check(session, found, name, node)
+        LostAddresses(session, found.units).warn(name, before, node)
     if (preference := found.preference(name)).returns:
         units_prefer.suspend_return(session, name, preference)
     if before != node:

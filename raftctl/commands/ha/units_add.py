@@ -212,10 +212,7 @@ def _change(
         return
     holder = adding.report(session, plan.unit, queue[0]) if is_standby else Report()
     differences = effects.differences(plan, graph, holder)
-    warnings = [
-        f"{plan.unit} does not have the address {ip} on this host"
-        for ip in sorted({*(asked.removed or ())} - {*map(ip_of, plan.former)})
-    ]
+    warnings = list(units_report.about_old_setup(plan, asked.removed or ()))
     if plan.changes and not dry_run:
         adding.apply(plan, graph, is_standby=is_standby)
     if settles := plan.changes and not dry_run and (plan.has_agent or plan.starts_agent):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from shlex import quote
 from typing import Any
 
@@ -10,10 +10,11 @@ from raftctl.output.command_session import CommandSession
 from raftd.ha.base import formats, text
 from raftd.ha.base.margins import CLOCK_FACTOR
 from raftd.ha.cluster import survey
+from raftd.ha.local.files import Files
 from raftd.ha.local.settings_review import false_match
 from raftd.ha.provision.plan import Plan, agent_unit
 from raftd.ha.systemd.unit import disk_of, ip_of
-from raftd.workloads.services import Candidate
+from raftd.workloads.services import Candidate, fields
 from raftd.workloads.status import Status
 
 _MIN_STOP_S = 4.0
@@ -86,6 +87,8 @@ def about_hosts(plan: Plan, queue: Sequence[Candidate], status: Mapping[str, Any
         yield f"{plan.unit} has no standby yet, so the loss of one host would stop it"
     if check and (warning := false_match(check, [plan.unit], node)):
         yield f"{plan.unit}: {warning}"
+    if any(each.node == node and each.status is Status.BROKEN for each in queue):
+        yield f"after a repair, run `raftctl units reset-failed {quote(plan.unit)} {node}`"
     if status["failures_tolerated"] < 1:
         yield (
             f"the loss of one host would cost the cluster its quorum, and stop {plan.unit}:"
@@ -111,6 +114,14 @@ def about_settings(plan: Plan, found: Mapping[str, Any]) -> Iterator[str]:
             yield "the check does not run on standbys: check localhost, not the floating address"
         if check.required and fails:
             yield f"raftd stops and restarts {plan.unit} for as long as its check fails"
+
+
+def about_old_setup(plan: Plan, removed: Collection[str]) -> Iterator[str]:
+    for ip in sorted({*removed} - {*map(ip_of, plan.former)}):
+        yield f"{plan.unit} does not have the address {ip} on this host"
+    last = fields({"failure": ""}, Files(plan.unit).state("notify")).get("failure")
+    if last and plan.changes and plan.table.get("notify") == plan.old_table.get("notify"):
+        yield f"{last}. This change clears that finding, but not its cause"
 
 
 def about_lease(session: CommandSession, plan: Plan, holder: Candidate, ttl_ms: int) -> list[str]:
@@ -143,6 +154,6 @@ def next_step(plan: Plan, found: Mapping[str, Any], status: Mapping[str, Any]) -
             return f"run {same} on {hosts}"
     name = ip_of(found["unit"]) or found["unit"].removesuffix(".service")
     for each in found["hosts"][1:]:
-        if each["state"] == Status.WAITS:
+        if each["state"] == Status.WAITS and plan.changes and not found["differences"]:
             return f"test a switchover with `raftctl units move {quote(name)} {each['node']}`"
     return "verify the setup with `raftctl doctor`"

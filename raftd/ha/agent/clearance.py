@@ -9,7 +9,9 @@ from raftd.ha.agent.agent import Agent
 from raftd.ha.agent.decisions import Start, decide_start, has_standby
 from raftd.ha.agent.states import Event, Interrupt
 from raftd.ha.base.wait import Wait
-from raftd.ha.systemd.unit_set import disks_in, is_ip_lock
+from raftd.ha.systemd.unit import ADDRESS
+from raftd.ha.systemd.unit_set import disks_in, is_ip_lock, lock_names
+from raftd.workloads.agents import Report
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 
@@ -26,6 +28,8 @@ class Clearance:
         self._runner, self._blockers = agent.runner, agent.blockers
         self.queue_status = ""
         """The status to publish after another set was found to have one of the locks."""
+        self._foreign_lock = ""
+        """The lock for which `queue_status` was last set."""
         self._claimed: tuple[str, ...] | None = ()
         """The other locks that this host has acquired. None while it waits for any of them."""
 
@@ -35,6 +39,7 @@ class Clearance:
         while not (self._prepare_start() and self.claim_locks() and self._confirm_disks()):
             if self._host.now() >= blocked_at:
                 self._yield_to_last_resort()
+                self._yield_to_unblocked_standby()
             self._wait()
             self._agent.report()
             self._agent.refresh(self._wait)
@@ -95,6 +100,19 @@ class Clearance:
                     message = f"releasing the lock: this host cannot start {self._name} now"
                     raise Interrupt(Event.YIELDED, message)
 
+    def _yield_to_unblocked_standby(self) -> None:
+        """Fail the start if another set has a lock that a standby's set does not need. That happens
+        if this host has missed a change, and would otherwise keep the whole set down."""
+        if self.queue_status and self._foreign_lock.startswith(ADDRESS):
+            with suppress(CallFailed):
+                reports, lock = self._queue.reports(), self._foreign_lock
+                for each in self._queue.candidates()[1:]:
+                    units = reports.get(each.lease, Report()).units
+                    lacks_it = units and all(lock not in lock_names(unit) for unit in units)
+                    if each.status is Status.WAITS and lacks_it:
+                        failure = f"could not start (another set has {lock})"
+                        raise Interrupt(Event.FAILED, f"{self._name} {failure}", failure)
+
     def claim_locks(self) -> bool:
         """Queue for the locks of the set's other units, and return whether this host has them all.
 
@@ -109,6 +127,7 @@ class Clearance:
                 locks = [each for each in other_locks if is_ip_lock(each) == are_ips]
                 for lock, ahead in self._queue.claim(self._tenure.lease, locks).items():
                     if others := [each for each in ahead if each.lease != self._hold.lease]:
+                        self._foreign_lock = lock
                         self._handle_lock_conflict(_blocked_by(lock, others[0]))
                         return False
             self._claimed = other_locks

@@ -64,6 +64,7 @@ class Reporting:
         self._queue = queue
         self._host = host
         self._files = files
+        self._check_digest = settings_review.check_digest(settings.check)
         self._reset_ms = files.reset_ms()
         self._boot = text_of("/proc/sys/kernel/random/boot_id").strip().replace("-", "")
         self._file_check = PeriodicTask(host.etc, POLL_S, "")
@@ -104,6 +105,7 @@ class Reporting:
             reset_ms=self._reset_ms,
             exclusive=bool(self._settings.check and self._settings.check.exclusive),
             boot=self._boot,
+            check_digest=self._check_digest,
             unprotected=runner.external.problems,
             kills_slices=True,
             disks=tuple(disks_in(runner.members)),

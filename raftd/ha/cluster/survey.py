@@ -15,7 +15,7 @@ from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.session import Session
 from raftd.ha.systemd.unit import elected_name, ip_of
 from raftd.workloads import agents, preferences, services
-from raftd.workloads.keys import AGENTS, DRAINED, HOLDERS, MOVES, PREFERENCES, SERVICES
+from raftd.workloads.keys import AGENTS, DRAINED, HOLDERS, MOVES, PREFERENCES, SERVICES, report_of
 from raftd.workloads.preferences import Preference
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
@@ -77,6 +77,15 @@ def units(session: Session, *, stale: bool = False) -> dict[str, list[Candidate]
         for unit, candidates in found.items()
         if not services.is_only_part(candidates)
     }
+
+
+def reports(
+    session: Session, queues: Mapping[str, list[Candidate]]
+) -> dict[tuple[str, str], agents.Report]:
+    """Return the candidates' reports by unit and node. A missing one is empty. Raises Failure."""
+    found = below(session, AGENTS, {"stale": True}) if queues else {}
+    keys = {(unit, e.node): report_of(unit, e.lease) for unit in queues for e in queues[unit]}
+    return {k: agents.decode(found.get(key.removeprefix(AGENTS), "")) for k, key in keys.items()}
 
 
 def leases(session: Session) -> dict[int, dict[str, Any]]:

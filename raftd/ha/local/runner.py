@@ -106,7 +106,7 @@ class Runner:
             members = verdict.members if is_first else verdict.members or saved.members
             former = self._still_running(members, graph, others)
             if is_first:
-                former = [each for each in former if members and each.role == "mount"]
+                former = [m for m in former if members and (m.role == "mount" or files.permits())]
             members = members + former
             users = mount_users(graph, members)
             if saved.save(wait, members, users):

@@ -8,9 +8,11 @@ from __future__ import annotations
 import os
 import re
 import shlex
+from binascii import crc_hqx
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from itertools import groupby
+from urllib.parse import urlsplit
 
 from raftd.ha.base.plain_files import names_in
 from raftd.ha.base.text import clean
@@ -45,6 +47,14 @@ def in_effect(chosen: Settings, units: Collection[str]) -> tuple[str, ...]:
             if name not in ignored:
                 found[name.removesuffix("_s")] = f"{value:g}s" if name.endswith("_s") else value
     return tuple(f"{name} = {value}".lower() for name, value in found.items())
+
+
+def check_digest(check: CheckSettings | None) -> str:
+    """Return a checksum of a check's port and path, unless the check could contain a secret."""
+    if check is None or check.kind == "command" or "?" in check.target:
+        return ""
+    url = urlsplit(check.target if check.kind == "http" else f"//{check.target}")
+    return str(crc_hqx(f"{url.scheme} {url.port} {url.path or '/'}".encode(), 0))
 
 
 def unused_files(elected: Collection[str]) -> tuple[str, ...]:

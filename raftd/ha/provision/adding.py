@@ -14,7 +14,6 @@ from raftd.ha.base.background import IO_TIMEOUT_S
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.programs import JOB_S, ProgramFailed, run
 from raftd.ha.cluster import survey
-from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.session import Session
 from raftd.ha.local.files import Files
 from raftd.ha.local.probes import probe
@@ -28,7 +27,6 @@ from raftd.ha.systemd.unit import ip_of, query
 from raftd.ha.systemd.unit_set import Graph, lock_names, mount_users
 from raftd.workloads import agents
 from raftd.workloads.disks import SYNCING
-from raftd.workloads.keys import report_of
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 
@@ -194,8 +192,7 @@ def holders_data(session: Session, plan: Plan, holder: Candidate, node: str) -> 
 def report(session: Session, name: str, host: Candidate) -> agents.Report:
     """Return the report of an agent, or an empty one if it is unknown."""
     with suppress(Failure):
-        found = below(session, report_of(name, host.lease), {"stale": True})
-        return agents.decode(found.get("", ""))
+        return survey.reports(session, {name: [host]})[name, host.node]
     return agents.Report()
 
 

@@ -77,7 +77,7 @@ def check_locks(plan: Plan, queues: Mapping[str, Sequence[Candidate]]) -> None:
             refuse(
                 f"{root} on {holder.node} holds the lock of {ip_of(f'{lock}.service') or lock}:"
                 " take it out of that set and stop it there. If the lock remains, run"
-                f" `raftctl units move {quote(root)} NODE`"
+                f" `systemctl reload {quote(agent_unit(root))}` there"
             )
 
 

@@ -6,7 +6,7 @@ import re
 
 from raftd.ha.base.failure import refuse
 from raftd.ha.local.files import Files
-from raftd.ha.local.settings_review import in_effect
+from raftd.ha.local.settings_review import check_digest, in_effect
 from raftd.ha.provision.plan import Plan
 from raftd.ha.provision.request import KINDS, flat
 from raftd.ha.systemd.unit import ip_of
@@ -42,7 +42,8 @@ def differences(plan: Plan, graph: Graph, holder: Report) -> list[str]:
         fence=agents.FENCE_ON if plan.settings.margins.fences else "",
         in_effect=in_effect(plan.settings, plan.names),
     )
-    return agents.differences(holder, own)
+    digests = {holder.check_digest, check_digest(plan.settings.check)} - {""}
+    return agents.differences(holder, own) + ["checks another port or path"] * (len(digests) > 1)
 
 
 def prevent_outage(plan: Plan, failure: str | None) -> None:

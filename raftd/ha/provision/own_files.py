@@ -109,6 +109,8 @@ class OwnFiles:
         except Failure as failure:
             failure.add_note("The command is incomplete. Correct the problem, and run it again.")
             raise
+        except KeyboardInterrupt:
+            raise Failure("the command is incomplete: run it again", ExitCode.INTERRUPTED) from None
         self.pending.unlink()
 
 

@@ -198,7 +198,7 @@ def _table(request: Request, own: OwnFiles) -> Mapping[str, Any]:
     found, wanted = (_effects(each, units) for each in (table, request.table))
     for key in request.given:
         if found.get(key) != wanted.get(key):
-            _refuse_foreign(own.settings, f"has another value for {OPTIONS[key]}")
+            _refuse_foreign(own.settings, f"does not match {OPTIONS[key]}")
     return table
 
 
@@ -268,7 +268,7 @@ def check_overlap(names: Collection[str], taken: Collection[tuple[str, str]]) ->
                 refuse(
                     f"{ip_of(name) or name} already fails over with {root}: use the same service,"
                     " name, prefix length and interface as that set, or first run"
-                    f" `raftctl units {step}` on its hosts"
+                    f" `raftctl units {step}` on all of its hosts"
                 )
 
 

@@ -83,3 +83,20 @@ def test_a_retired_host_runs_its_service_without_the_address(servers):
     for text in ("app.service no longer", "job.service cannot", "edited.service cannot"):
         assert text in said
     second.sh(f"test ! -e {UNITS}/web.target && test ! -e {UNITS}/app.service.d")
+
+
+def test_hosts_that_have_missed_a_change_are_pointed_out(servers):
+    first, second, third = servers.values()
+    for host in servers.values():
+        install(host)
+        units(host, f"add app --address {IP}/24 --ttl 60 --notify false")
+    first.until("raftctl doctor | grep notify-failed")
+    assert "notify command failed" in str(units(first, f"set app --address {OTHER}/24")["warnings"])
+    for command in ("units move app node2", "drain"):
+        first.until("raftctl doctor | grep standby-differs")
+        assert f"takes down {OTHER}," in first.sh(f"raftctl {command} 2>&1")
+        assert "warning" not in first.until("raftctl undrain; raftctl units move app node1 2>&1")
+    first.until("raftctl units show app | grep node2: | grep node3:")
+    second.sh("raftctl members remove node3")
+    assert [each["node"] for each in units(first, "show app")["hosts"]] == ["node1", "node2"]
+    assert third.show("app", "ActiveState") == "inactive"

@@ -81,6 +81,26 @@ def test_a_blocked_set_leaves_the_queue_for_a_dropped_address(make_world):
     assert claimants(world) == LOCKED
 
 
+@pytest.mark.parametrize("replace", ["reload_elect", "kill_elect"])
+def test_the_next_process_stops_a_dropped_address_with_the_set(three, replace):
+    world = three()
+    drop_address(holder := world["node1"])
+    getattr(holder, replace)()
+    world.run(3)
+    assert [each.name for each in holder.agent.runner.former] == [ADDRESS]
+
+
+def test_a_host_that_missed_the_move_of_an_address_does_not_keep_its_set_down(make_world):
+    world = make_world("node1", "node2", "node3")
+    world.most, world["node1"].elected = 2, "other.service"
+    for name, machine in world.machines.items():
+        machine.needs_address = name != "node3"
+        machine.elect()
+        world.run(2)
+    world.run(30)
+    assert (world.running(), world["node3"].starts) == (["node1", "node3"], 1)
+
+
 def test_an_idle_holder_does_not_read_its_locks_again(three):
     world, calls = three(), []
     world["node1"].agent.queue.observe_calls(lambda name, *_: calls.append(name))

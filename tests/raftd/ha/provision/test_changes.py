@@ -199,3 +199,10 @@ def test_a_new_standby_names_what_it_stops_and_lacks():
         f"lacks {IP}",
         "has ttl = 15s instead of 5s",
     ]
+
+
+@pytest.mark.parametrize("url, count", [("b/health", 0), ("a/helth", 1), ("a/x?s3cret", 0)])
+def test_a_mistyped_path_differs_from_the_holder(url, count):
+    usual, own = (plan.make(ask("app", http=f"http://{e}"), graph()) for e in ("a/health", url))
+    holder = Report(check_digest=effects.check_digest(usual.settings.check))
+    assert len(effects.differences(own, graph(), holder)) == count
