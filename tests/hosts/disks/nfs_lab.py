@@ -119,7 +119,13 @@ class Share:
     def unmount(self):
         self.client.sh("systemctl kill -s KILL client || true")
         for name in self.names:
-            self.client.sh(f"until umount -f /mnt/{name}; do sleep 1; done")
+            script = f"timeout -s KILL 60 sh -c 'until umount -f /mnt/{name}; do sleep 1; done'"
+            if not self.client.succeeds(script):
+                # A hard mount can stay busy indefinitely if its server does not return.
+                note(f"  /mnt/{name} stays busy: resetting the client")
+                self.client.power_off()
+                self.boot()
+                return
 
     def roles(self):
         """Wait until both copies are current. Return the server, and then its standby."""
