@@ -82,7 +82,7 @@ def test_a_blocked_set_leaves_the_queue_for_a_dropped_address(make_world):
 
 
 @pytest.mark.parametrize("replace", ["reload_elect", "kill_elect"])
-def test_the_next_process_stops_a_dropped_address_with_the_set(three, replace):
+def test_the_next_process_still_supervises_a_dropped_address(three, replace):
     world = three()
     drop_address(holder := world["node1"])
     getattr(holder, replace)()
