@@ -106,12 +106,12 @@ class Fencing(ExitStack):
 
         The release of the node's daemon reads a copy of the files, because the daemon locks them.
         """
-        copy = node.directory / "copy"
+        copy = node.directory / "copy/run/raftd-elect"
         shutil.rmtree(copy, ignore_errors=True)
-        unfinished = shutil.ignore_patterns("*.new")  # The agent renames them at any moment.
-        shutil.copytree(
-            node.directory / "run/raftd-elect", copy / "run/raftd-elect", ignore=unfinished
-        )
+        copy.mkdir(parents=True)
+        for file in node.directory.glob("run/raftd-elect/*.fence"):
+            with suppress(FileNotFoundError):  # The set has just stopped.
+                shutil.copy(file, copy)
         release = self._releases[node.name]
         output = run_python(release, node, "-c", _IMPORTS[release] + _READ_DEADLINES)
         return json.loads(output).get("app.service")
