@@ -34,6 +34,8 @@ TIMEOUT_S = 20.0
 """How long a command waits for an agent to act."""
 _FIRST_PROBE_S = 3.0
 """A new agent publishes `Status.UNFIT` until its first probe has passed."""
+_FIRST_REPORT_S = 8.0
+"""Long enough for a new holder's first two searches for local data."""
 _AGENT_ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 
 
@@ -185,6 +187,10 @@ def holders_data(session: Session, plan: Plan, holder: Candidate, node: str) -> 
     if holder.node == node:
         scans = (local_data(plan) for _ in polls(1.0 if plan.starts_agent else 0.1))
         if found := next(filter(None, scans), None):
+            # The next host's command knows this data only from the new agent's report.
+            for _ in polls(_FIRST_REPORT_S) if plan.starts_agent else ():
+                if report(session, plan.unit, holder).local_data:
+                    break
             return found
     return [*report(session, plan.unit, holder).local_data]
 

@@ -71,7 +71,7 @@ def test_a_local_database_and_filtered_addresses_are_reported(three_hosts):
     first.sh("systemctl start db")
     first.until("test -s /var/lib/db/rows")
     assert "/var/lib/private/db " in first.sh("raftctl units add db")
-    first.until("raftctl kv range raftd/agents/ -o json | grep -q /var/lib/private/db")
+    assert "/var/lib/private/db" in first.sh("raftctl kv range raftd/agents/ -o json")
     assert "service-local-data" not in third.sh("raftctl doctor || true"), "it has no standby"
     assert "/var/lib/private/db " in second.sh("raftctl units add db")
     third.until("raftctl doctor | grep '/var/lib/private/db on node1'")
