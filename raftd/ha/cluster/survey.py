@@ -69,12 +69,16 @@ class Survey:
         return services.better(self.units[unit], self.moves.get(unit), self.drained) is None
 
 
-def units(session: Session, *, stale: bool = False) -> dict[str, list[Candidate]]:
+def locks(session: Session, *, stale: bool = False) -> dict[str, list[Candidate]]:
+    """Return the queue for each lock, including those of the sets' further units."""
     parameters = {"stale": stale, "timeout_ms": session.timeout_ms}
-    found = services.by_unit(session.call(f"{LEASES}.Locks", parameters)["claims"])
+    return services.by_unit(session.call(f"{LEASES}.Locks", parameters)["claims"])
+
+
+def units(session: Session, *, stale: bool = False) -> dict[str, list[Candidate]]:
     return {
         unit: services.merge_hold(candidates)
-        for unit, candidates in found.items()
+        for unit, candidates in locks(session, stale=stale).items()
         if not services.is_only_part(candidates)
     }
 

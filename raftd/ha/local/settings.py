@@ -21,10 +21,10 @@ from raftd.ha.systemd.unit import ip_of
 
 DIRECTORY = "/etc/raftd/units"
 GRACE_S = 30.0
-_KINDS = ("command", "tcp", "http")
+KINDS = ("command", "tcp", "http")
 NAMES = ("ttl", "stop_time", "fence", "max_crashes", "crash_window", "notify", "notify_timeout")
 CHECK_NAMES = (
-    *_KINDS,
+    *KINDS,
     "interval",
     "timeout",
     "failures",
@@ -175,7 +175,7 @@ def _check(table: object) -> CheckSettings:
     if misplaced := sorted(table.keys() & set(NAMES)):
         raise ValueError(f"{misplaced[0]} must come before the line [check]")
     _check_names(table, CHECK_NAMES, " in [check]")
-    kinds = [each for each in _KINDS if each in table]
+    kinds = [each for each in KINDS if each in table]
     if len(kinds) != 1:
         raise ValueError("[check] needs exactly one of command, tcp and http")
     usual = CheckSettings(kinds[0], _target(kinds[0], table[kinds[0]]))

@@ -18,7 +18,7 @@ from raftd.ha.cluster.session import Session
 from raftd.ha.local.files import Files
 from raftd.ha.local.probes import probe
 from raftd.ha.local.settings import are_addresses
-from raftd.ha.provision.conflicts import in_child, locks
+from raftd.ha.provision.conflicts import in_child
 from raftd.ha.provision.own_files import OwnFiles
 from raftd.ha.provision.plan import Plan, agent_unit
 from raftd.ha.systemd.local_data import directories
@@ -232,7 +232,7 @@ def settle(session: Session, plan: Plan, node: str) -> list[Candidate]:
 def _has_adopted(session: Session, plan: Plan, own: Candidate) -> bool:
     """Return whether the agent uses the new settings, and another set may take former addresses."""
     with suppress(Failure, ValueError):
-        used = [n for n, queue in locks(session).items() if queue[0].lease == own.lease]
+        used = [n for n, queue in survey.locks(session).items() if queue[0].lease == own.lease]
         used += report(session, plan.unit, own).units
         former = {lock for each in plan.former for lock in lock_names(each)}
         is_free = former.difference(*map(lock_names, plan.names)).isdisjoint(used)

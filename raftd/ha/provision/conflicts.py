@@ -11,7 +11,6 @@ from shlex import quote
 from typing import Any
 
 from raftd.client import discovery
-from raftd.client.protocol import LEASES
 from raftd.errors import CallFailed, Invalid
 from raftd.ha.address import probe
 from raftd.ha.address.errors import AddressError
@@ -32,7 +31,7 @@ from raftd.ha.provision.plan import Plan, agent_unit, check_overlap
 from raftd.ha.provision.request import wanted_by
 from raftd.ha.systemd.unit import ADDRESS, ip_of, unescaped
 from raftd.ha.systemd.unit_set import disks_in, lock_names, other_locks
-from raftd.workloads import agents, disk_users, services
+from raftd.workloads import agents, disk_users
 from raftd.workloads.keys import AGENTS, disks_of
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
@@ -51,7 +50,7 @@ def check(session: Session, status: Mapping[str, Any], plan: Plan, *, probes: bo
     for key, value in below(session, AGENTS).items():
         taken += [(key.rpartition("/")[0], each) for each in agents.decode(value).units]
     check_overlap(plan.names, [each for each in taken if each[0] != name])
-    check_locks(plan, locks(session))
+    check_locks(plan, survey.locks(session))
     known = [each.name for each in files.members()] if plan.has_agent else []
     if new := [each for each in plan.names if ip_of(each) and each not in known]:
         _check_members(status, set(map(ip_of, new)))
@@ -60,12 +59,6 @@ def check(session: Session, status: Mapping[str, Any], plan: Plan, *, probes: bo
             _check_unused(session, places)
     _check_node_choice(name)
     _check_lease(session, plan)
-
-
-def locks(session: Session) -> dict[str, list[Candidate]]:
-    """Return the queue for each lock, including those of the sets' further units."""
-    reply = session.call(f"{LEASES}.Locks", {"timeout_ms": session.timeout_ms})
-    return services.by_unit(reply["claims"])
 
 
 def check_locks(plan: Plan, queues: Mapping[str, Sequence[Candidate]]) -> None:
@@ -112,7 +105,7 @@ def _check_unused(session: Session, places: Mapping[str, Place]) -> None:
     again after the probe, because another host may be running the same command."""
 
     def unclaimed(units: Collection[str]) -> list[str]:
-        claimed = locks(session)
+        claimed = survey.locks(session)
         return [each for each in units if lock_names(each).isdisjoint(claimed)]
 
     try:

@@ -6,9 +6,10 @@ import re
 
 from raftd.ha.base.failure import refuse
 from raftd.ha.local.files import Files
+from raftd.ha.local.settings import KINDS
 from raftd.ha.local.settings_review import check_digest, in_effect
 from raftd.ha.provision.plan import Plan
-from raftd.ha.provision.request import KINDS, flat
+from raftd.ha.provision.request import flat
 from raftd.ha.systemd.unit import ip_of
 from raftd.ha.systemd.unit_set import Graph, comparable
 from raftd.workloads import agents

@@ -32,7 +32,6 @@ OPTIONS = {
     "grace": "--check-grace",
 }
 """The option for each setting."""
-KINDS = ("http", "tcp", "command")
 _TIMES = ("ttl", "stop_time", "grace")
 
 
@@ -94,17 +93,17 @@ def flat(table: Mapping[str, Any]) -> dict[str, Any]:
 def with_settings(request: Request, options: Mapping[str, Any]) -> Request:
     """Apply the command's options to the request's settings. None means that one is omitted."""
     given = {key: _value(key, options[key]) for key in OPTIONS if options.get(key) is not None}
-    for name, keys in (("notify", ["notify"]), ("check", [*KINDS, "exclusive", "grace"])):
+    for name, keys in (("notify", ["notify"]), ("check", [*settings.KINDS, "exclusive", "grace"])):
         if options.get(f"no_{name}"):
             for key in given.keys() & keys:
                 _invalid(f"{OPTIONS[key]} contradicts --no-{name}: omit one of them")
             given |= dict.fromkeys(keys, False)
     old = flat(request.table)
-    if given.keys() & KINDS:
-        old |= dict.fromkeys(KINDS, False)
+    if given.keys() & settings.KINDS:
+        old |= dict.fromkeys(settings.KINDS, False)
     values = {key: each for key, each in (old | given).items() if each is not False}
     table = {key: values[key] for key in settings.NAMES if key in values}
-    check = {key: values[key] for key in KINDS if key in values}
+    check = {key: values[key] for key in settings.KINDS if key in values}
     if len(check) > 1 or (not check and values.keys() & {"exclusive", "grace"}):
         _invalid("specify exactly one of --check, --check-tcp and --check-command")
     if check:

@@ -81,13 +81,13 @@ def test_set_changes_only_what_is_given_and_show_repeats_the_result(own, seed):
             expected[ip] = ip not in expected
             asked = change([key]) if expected[ip] else change(removed=[ip])
         elif key in VALUES:
-            if key in {"exclusive", "grace"} and not expected.keys() & request.KINDS:
+            if key in {"exclusive", "grace"} and not expected.keys() & settings.KINDS:
                 continue
-            expected |= dict.fromkeys(request.KINDS if key in request.KINDS else (), False)
+            expected |= dict.fromkeys(settings.KINDS if key in settings.KINDS else (), False)
             expected[key] = dice.choice(VALUES[key])
             asked = change(**{key: expected[key]})
         else:
-            gone = ["notify"] if key == "no_notify" else [*request.KINDS, "exclusive", "grace"]
+            gone = ["notify"] if key == "no_notify" else [*settings.KINDS, "exclusive", "grace"]
             expected |= dict.fromkeys(gone, False)
             asked = change(**{key: True})
         expected = {k: v for k, v in expected.items() if v not in {False, "default"}}
@@ -98,7 +98,7 @@ def test_set_changes_only_what_is_given_and_show_repeats_the_result(own, seed):
             assert own.settings.stat().st_mode & 0o077 == 0
         again, _ = apply(own, parsed(shlex.split(existing.add_command(APP, made.members))))
         assert (again.writes, again.deletes) == ({}, [])
-        lost = {"check" if key in request.KINDS else key for key in expected}
+        lost = {"check" if key in settings.KINDS else key for key in expected}
         bare = plan.make(ask("app"), running(own))
         assert set(effects.dropped(bare)) == lost - {"exclusive", "grace"}
 
