@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from raftctl.commands.cluster.clients_ca import ca
 from raftctl.commands.cluster.clients_key import key
 from raftctl.output import table
 from raftctl.output.command_session import CommandSession
@@ -44,6 +45,7 @@ def clients(ctx: click.Context) -> None:
 
 
 clients.add_command(key)
+clients.add_command(ca)
 
 
 @clients.command("list", examples="raftctl clients list -o json | jq -r 'select(.all) | .name'")
@@ -220,29 +222,6 @@ def remove(session: CommandSession, /, name: str) -> None:
         session.printer.json({"name": name, "removed": True, "warnings": warnings})
     else:
         session.printer.lines([f"removed {clean(name)}"])
-
-
-@clients.command(examples=_CA)
-@pass_session
-def ca(session: CommandSession) -> None:
-    """Print the CA bundle that clients use to verify the nodes.
-
-    The bundle contains one CA certificate for each member. Distribute a new bundle to the clients
-    after you add, replace or remove a member, and after a restore or a disaster recovery.
-    """
-    answer = session.call(f"{NODE}.ListAuthorities", {"timeout_ms": session.timeout_ms})
-    found = [each for each in answer["authorities"] if each.get("certificate")]
-    why = "a node generates one when it starts with an https:// address and no cert_file in [etcd]"
-    if not found:
-        message = f"no member has a CA certificate: {why}; with cert_file, use your own CA"
-        raise Failure(message, ExitCode.REFUSED)
-    if missing := [each["member"] for each in answer["authorities"] if each not in found]:
-        _warn(f"this file has no CA certificate for {', '.join(missing)}: {why}")
-    for each in found:
-        if session.json:
-            session.printer.json(each)
-        else:
-            session.printer.lines(map(clean, each["certificate"].splitlines()))
 
 
 def _warn(message: str) -> None:
