@@ -39,6 +39,8 @@ CODES = {
     "elections-frequent": Kind(),
     "clock-wrong": Kind(),
     "certificate": Kind(),
+    "bundle-file": Kind(),
+    "bundle-outdated": Kind(),
     "member-warning": Kind(),
     "versions-mixed": Kind(),
     "limits-mixed": Kind(),
