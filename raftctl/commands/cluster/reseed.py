@@ -17,6 +17,7 @@ def reseed(session: CommandSession) -> None:
 
     Use this command if a node reports that its state has diverged from the cluster's. The node
     discards its keys and values, and copies them from the leader. It keeps its term, vote and log.
+    On a healthy node, this shrinks the database file after a large deletion.
     """
     session.timeout = session.timeout or 3600.0
     answer = session.call(f"{SNAPSHOTS}.Reseed", changes=True)["snapshot"]

@@ -59,12 +59,14 @@ SELECT count(*), total(size) FROM (
   SELECT length(new.key) + ifnull(length(new.value), 0) + ifnull(length(old.value), 0) AS size
   FROM events AS new LEFT JOIN events AS old ON old.id = new.previous WHERE new.id > ? LIMIT ?
 )"""
-_SIZES = (
-    "SELECT id, length(key) + ifnull(length(value), 0) AS size, time_ms FROM events WHERE id > ?"
-    " ORDER BY id"
-)
+_SIZES = f"""
+SELECT new.id, new.time_ms,
+  {EVENT_BYTES} + length(new.key) + ifnull(length(new.value), 0) AS written,
+  {EVENT_BYTES} + length(new.key) + ifnull(length(old.value), 0) AS retained
+FROM events AS new LEFT JOIN events AS old ON old.id = new.previous WHERE new.id > ? ORDER BY new.id
+"""  # noqa: S608
 _SUMMARY = f"""
-SELECT count(*), sum(size) + count(*) * {EVENT_BYTES}, max(id), min(time_ms), max(time_ms)
+SELECT count(*), sum(written), sum(retained), max(id), min(time_ms), max(time_ms)
 FROM ({_SIZES} LIMIT ?)"""  # noqa: S608
 _HEADS = "SELECT event FROM items WHERE {0} UNION ALL SELECT event FROM deletions WHERE {0}"
 # ORDER BY makes the recursion take the newest of all chains next.
@@ -209,21 +211,22 @@ def span(cursor: sqlite3.Cursor, wanted: Span) -> Extent:
     last = max(trimmed(cursor), wanted.after)
     after = last_event_id(last)
     # Each row that Python sees takes the GIL from the event loop, so SQLite adds up what it can.
-    count, size, end, first_ms, last_ms = cursor.execute(_SUMMARY, (after, wanted.count)).fetchone()
-    if count and size < wanted.bytes and last_ms - first_ms <= wanted.milliseconds:
+    summary = cursor.execute(_SUMMARY, (after, wanted.count)).fetchone()
+    count, written, retained, end, first_ms, last_ms = summary
+    is_small = count and max(written, retained) < wanted.bytes
+    if is_small and last_ms - first_ms <= wanted.milliseconds:
         after, last = end, revision_of(end)
     else:
-        count = size = first_ms = last_ms = 0
-    for event, event_size, time_ms in cursor.execute(_SIZES, (after,)):
+        count = written = retained = first_ms = last_ms = 0
+    for event, time_ms, new_bytes, old_bytes in cursor.execute(_SIZES, (after,)):
         first_ms = first_ms or time_ms
         is_long = time_ms - first_ms > wanted.milliseconds
-        is_enough = count >= wanted.count or size >= wanted.bytes or is_long
+        is_enough = count >= wanted.count or max(written, retained) >= wanted.bytes or is_long
         if count and is_enough and revision_of(event) != last:
             break
         last, last_ms = revision_of(event), max(last_ms, time_ms)
-        count += 1
-        size += event_size + EVENT_BYTES
-    return Extent(last, count, size, last_ms)
+        count, written, retained = count + 1, written + new_bytes, retained + old_bytes
+    return Extent(last, count, written, last_ms, retained)
 
 
 def size_of(event: Event) -> int:

@@ -46,7 +46,7 @@ class History(msgspec.Struct, frozen=True, array_like=True, tag=9):
 
 class Span(msgspec.Struct, frozen=True, array_like=True, tag=10):
     """Measure the events after revision `after`. Stop at the end of the revision at which they
-    reach `count` events or `bytes` bytes, or span `milliseconds`."""
+    reach `count` events or `bytes` written or retained bytes, or span `milliseconds`."""
 
     after: int
     count: int
@@ -256,8 +256,11 @@ class Extent(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
     last: int
     count: int
-    bytes: int
+    written_bytes: int
+    """The size of the events with their own values."""
     time_ms: int
+    retained_bytes: int
+    """Their size with the values that they replaced or deleted, which is what trimming frees."""
 
 
 class Lease(msgspec.Struct, frozen=True, array_like=True, gc=False):
