@@ -40,7 +40,7 @@ def open_source(
     Raises InvalidBackup or OSError, and exits if the options do not fit the format."""
     from raftd.offline.etcd import bbolt  # noqa: PLC0415 - the daemon does not need it
 
-    if not bbolt.is_bbolt_file(file):
+    if not (file.seekable() and bbolt.is_bbolt_file(file)):
         source = BackupSource(file)
         if keep_leases:
             say.fail(

@@ -18,7 +18,8 @@ import hashlib
 import json
 import os
 import re
-from collections.abc import Callable, Iterator, Mapping
+import stat
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple
 from zlib import crc32
@@ -29,6 +30,17 @@ _END = 8 + 4 + len(MAGIC)
 _MAX_BODY = 4 << 20
 _PIECE = 1 << 20
 _HEX = re.compile(r"[0-9a-f]+")
+_COMPRESSORS = (  # the pattern of the first bytes, and the command that decompresses the file
+    (rb"\x1f[\x8b\x9d]", "gzip -d"),
+    (rb"BZh[1-9]", "bzip2 -d"),
+    (rb"\xfd7zXZ\x00|\x5d\x00\x00", "xz -d"),
+    (rb"\x28\xb5\x2f\xfd|\x50\x2a\x4d\x18", "zstd -d"),
+    (rb"\x04\x22\x4d\x18|\x02\x21\x4c\x18", "lz4 -d"),
+    (rb"LZIP", "lzip -d"),
+    (rb"\x89LZO", "lzop -d"),
+    (rb"PK\x03\x04", "unzip"),
+    (rb"7z\xbc\xaf", "7z x"),
+)
 
 
 class InvalidBackup(ValueError):
@@ -74,12 +86,7 @@ class Writer:
     def finish(self, about: Backup) -> None:
         """Complete the backup and make it durable. Raises InvalidBackup if `about` does not match
         the bytes that were written."""
-        sha256 = self._digest.hexdigest()
-        if (about.size, about.sha256) != (self.size, sha256):
-            raise InvalidBackup(
-                f"received {self.size} bytes with SHA-256 {sha256}, but expected {about.size} with"
-                f" {about.sha256}"
-            )
+        _check_received(about, self.size, self._digest.hexdigest())
         self._file.write(trailer(about))
         self._file.flush()
         os.fsync(self._file.fileno())
@@ -92,6 +99,28 @@ class Writer:
         """Remove an incomplete backup."""
         self._file.close()
         self._temporary.unlink(missing_ok=True)
+
+
+def stream(file: BinaryIO, about: Backup, snapshot: Iterable[bytes]) -> None:
+    """Write a backup to an open file or pipe. Only an intact snapshot gets the trailer that makes
+    the backup valid. Raises InvalidBackup, OSError."""
+    digest, size = hashlib.sha256(), 0
+    for piece in snapshot:
+        size += file.write(piece)
+        digest.update(piece)
+    _check_received(about, size, digest.hexdigest())
+    file.write(trailer(about))
+    file.flush()
+    if stat.S_ISREG(os.fstat(file.fileno()).st_mode):
+        os.fsync(file.fileno())
+
+
+def _check_received(about: Backup, size: int, sha256: str) -> None:
+    if (about.size, about.sha256) != (size, sha256):
+        raise InvalidBackup(
+            f"received {size} bytes with SHA-256 {sha256}, but expected {about.size} with"
+            f" {about.sha256}"
+        )
 
 
 def create(path: Path) -> BinaryIO:
@@ -140,6 +169,13 @@ def pieces(file: BinaryIO, about: Backup) -> Iterator[bytes]:
 def read(file: BinaryIO) -> Backup:
     """Return a backup's metadata without reading its snapshot. Raises InvalidBackup, OSError."""
     path = Path(file.name)
+    if not file.seekable():
+        raise InvalidBackup(f"{path}: cannot read a backup from a pipe; save it to a file first")
+    file.seek(0)
+    start = file.read(8)
+    for pattern, command in _COMPRESSORS:
+        if re.match(pattern, start):
+            raise InvalidBackup(f"{path}: the file is compressed; decompress it with `{command}`")
     size = file.seek(0, os.SEEK_END)
     file.seek(max(0, size - _END))
     end = file.read(_END)

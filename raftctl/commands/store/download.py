@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 from raftd.client.protocol import SNAPSHOTS
 from raftd.ha.base import formats
+from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import encoding
 from raftd.ha.cluster.session import Session
@@ -18,18 +21,36 @@ from raftd.storage.backup import Backup, InvalidBackup
 _WIDTH = 30
 
 
-def fetch(session: Session, path: Path, at: int | None) -> Backup:
-    """Save the latest snapshot, or the state after entry `at`. A failure leaves no file behind."""
+def target(name: str) -> Path | None:
+    """Return the path for a new backup, or None for standard output. Raises Failure."""
+    if name not in {"-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"}:
+        if (path := Path(name)).exists():
+            raise Failure(f"{path} already exists; choose another name, or - for standard output")
+        return path
+    if sys.stdout is None or sys.stdout.isatty():
+        raise Failure("a backup is binary; redirect the output to a file or pipe", ExitCode.USAGE)
+    if sys.stderr is None or os.path.sameopenfile(1, 2):
+        raise Failure("messages would corrupt the backup; send stderr elsewhere", ExitCode.USAGE)
+    return None
+
+
+def fetch(session: Session, path: Path | None, at: int | None) -> Backup:
+    """Save the latest snapshot, or the state after entry `at`, to a `target`. A failure leaves no
+    file at `path`."""
     parameters = {} if at is None else {"at": at}
     replies = session.stream(f"{SNAPSHOTS}.Fetch", parameters)
     try:
         about = Backup(**next(replies)["snapshot"])
-        bar = Bar(about.size)
+        pieces = _pieces(replies, Bar(about.size))
+        if path is None:
+            # Not through sys.stdout, whose broken pipe would make raftctl exit with status 0.
+            with open(1, "wb", closefd=False) as output:
+                backup.stream(output, about, pieces)
+            return about
         writer = backup.Writer(path)
         try:
-            for reply in replies:
-                writer.write(encoding.from_wire(reply["data"]))
-                bar.show(writer.size)
+            for piece in pieces:
+                writer.write(piece)
             writer.finish(about)
         finally:
             writer.abandon()
@@ -38,8 +59,20 @@ def fetch(session: Session, path: Path, at: int | None) -> Backup:
     except InvalidBackup as error:
         raise Failure(f"the snapshot download is incomplete: {error}; try again") from None
     except OSError as error:
-        raise Failure(f"cannot write {path}: {error.strerror}") from None
+        raise Failure(f"cannot write {path or 'the whole backup'}: {error.strerror}") from None
     return about
+
+
+def _pieces(replies: Iterator[dict[str, Any]], bar: Bar) -> Iterator[bytes]:
+    done = 0
+    for reply in replies:
+        yield (piece := encoding.from_wire(reply["data"]))
+        bar.show(done := done + len(piece))
+
+
+def summary(about: Backup, path: Path | None) -> str:
+    place, size = path or "standard output", formats.size(about.size)
+    return f"saved the state up to entry {about.last_included_index} to {place}, {size}"
 
 
 class Bar:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import sys
+from contextlib import redirect_stdout
 from pathlib import Path
 from typing import Any
 
@@ -109,12 +110,12 @@ def list_snapshots(session: CommandSession) -> None:
 
 
 @snapshot.command(examples="raftctl snapshot save /backup/raftd-$(date +%F)")
-@click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
+@click.argument("file", type=click.Path(dir_okay=False, readable=False, allow_dash=True))
 @click.option(
     "--newest", is_flag=True, help="Save the most recent existing snapshot, which may be stale."
 )
 @pass_session
-def save(session: CommandSession, file: Path, newest: bool) -> None:
+def save(session: CommandSession, file: str, newest: bool) -> None:
     """Save a backup of the cluster's current state to FILE.
 
     The backup contains every write that was acknowledged before this command started. If the node
@@ -124,25 +125,24 @@ def save(session: CommandSession, file: Path, newest: bool) -> None:
     FILE must not exist, and appears only when the backup is complete. It is a SQLite database that
     also records the cluster ID and the index of the last log entry. To create a new cluster from
     the backup, run `raftctl snapshot restore`.
+
+    If FILE is -, the backup goes to standard output, and the result to standard error.
     """
-    if file.exists():
-        raise Failure(f"{file} already exists; choose another name")
+    path = download.target(file)
     if newest:
         stale_reason: str | None = "--newest omits the writes since the last snapshot"
     else:
         _, stale_reason = _take(session, _SAVE_WAIT_S)
-    about = download.fetch(session, file, None)
+    about = download.fetch(session, path, None)
     if stale_reason is not None:
         warning = f"the backup may be stale (it may lack acknowledged writes): {stale_reason}"
         print(f"raftctl: warning: {clean(warning)}", file=sys.stderr)
-    if session.json:
-        staleness = {"stale": stale_reason is not None, "stale_reason": stale_reason}
-        session.printer.json({"file": str(file), **about._asdict(), **staleness})
-        return
-    size = formats.size(about.size)
-    session.printer.lines(
-        [f"saved the state up to entry {about.last_included_index} to {file}, {size}"]
-    )
+    with redirect_stdout(sys.stdout if path else sys.stderr):
+        if session.json:
+            staleness = {"stale": stale_reason is not None, "stale_reason": stale_reason}
+            session.printer.json({"file": str(path or file), **about._asdict(), **staleness})
+        else:
+            session.printer.lines([download.summary(about, path)])
 
 
 @snapshot.command(examples="raftctl snapshot inspect /backup/raftd-2026-11-23")

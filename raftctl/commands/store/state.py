@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import closing
@@ -15,7 +16,6 @@ from raftctl.output.command_session import CommandSession
 from raftctl.output.listing import show
 from raftctl.parsing import arguments
 from raftctl.parsing.options import Command, pass_session
-from raftd.ha.base import formats
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import encoding
 
@@ -41,14 +41,14 @@ raftctl state --at 1041 --save /tmp/then   a point-in-time backup
 @click.option(
     "--save",
     "file",
-    type=click.Path(path_type=Path, dir_okay=False),
-    help="Save the entire state as a backup, from which you can restore a cluster.",
+    type=click.Path(dir_okay=False, readable=False, allow_dash=True),
+    help="Save the entire state as a backup that you can restore (- for standard output).",
 )
 @click.option("--keys-only", is_flag=True, help="Show only the keys, without their values.")
 @click.option("--base64", is_flag=True, help="Read and print keys and values as base64.")
 @pass_session
 def state(
-    session: CommandSession, prefix: str, at: int, file: Path | None, keys_only: bool, base64: bool
+    session: CommandSession, prefix: str, at: int, file: str | None, keys_only: bool, base64: bool
 ) -> None:
     """Show or back up the keys as of a past log entry.
 
@@ -59,12 +59,9 @@ def state(
     with status 5 if the snapshot and log do not cover INDEX.
     """
     if file is not None:
-        if file.exists():
-            raise Failure(f"{file} already exists; choose another name")
-        about = download.fetch(session, file, at)
-        session.printer.lines(
-            [f"saved the state up to entry {at} to {file}, {formats.size(about.size)}"]
-        )
+        path = download.target(file)
+        about = download.fetch(session, path, at)
+        print(download.summary(about, path), file=sys.stdout if path else sys.stderr)
         return
     start = arguments.argument(prefix, "PREFIX", base64=base64)
     with tempfile.TemporaryDirectory(prefix="raftctl-") as directory:

@@ -168,3 +168,10 @@ def test_any_other_bytes_are_refused(
     path.write_bytes(front + body + end)
     with pytest.raises(InvalidBackup):
         backup.verify(path)
+
+
+@pytest.mark.parametrize("received", [b"dat", b"date"])
+def test_a_stream_of_the_wrong_bytes_gets_no_trailer(tmp_path: Path, received: bytes) -> None:
+    with (tmp_path / "backup").open("wb") as file, pytest.raises(InvalidBackup, match="received"):
+        backup.stream(file, about(b"data"), [received])
+    assert (tmp_path / "backup").read_bytes() == received
