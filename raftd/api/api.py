@@ -14,6 +14,7 @@ from raftd.api.admin.cluster import Cluster
 from raftd.api.admin.exports import Exports
 from raftd.api.admin.keys import MemberKeys
 from raftd.api.admin.members import Members
+from raftd.api.auth import bundle
 from raftd.api.auth.clients import Clients
 from raftd.api.diagnosis.health import ClusterHealth
 from raftd.api.kv.endpoints import Endpoints
@@ -51,7 +52,9 @@ class Api:
         self.exports = Exports(node)
         self.clients = Clients(node, self.store, self.endpoints, peers_ca)
         self.cluster = Cluster(node, reload)
-        self.health = ClusterHealth(node, self.store, self.locks)
+        self.health = ClusterHealth(
+            node, self.store, self.locks, lambda: bundle.findings(self.store, self.endpoints)
+        )
         self.metrics = Metrics(node, self.health, self.watches)
         self.members = Members(node)
         self.keys = MemberKeys(node)

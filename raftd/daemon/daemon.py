@@ -26,6 +26,7 @@ from raftd.config import credentials, shared
 from raftd.config.config import Config
 from raftd.config.credentials import Credentials
 from raftd.daemon import formats, own_keys, ports, process, readiness, reserve
+from raftd.daemon.bundle_file import BundleFile
 from raftd.daemon.fatal import cause_of, explain
 from raftd.daemon.next_start import require_address
 from raftd.daemon.recording import Recording, recording
@@ -178,7 +179,7 @@ async def _run(
                 async with trio.open_nursery() as nursery:
                     await nursery.start(node.run)
                     nursery.start_soon(rehearsal.run)
-                    await _serve(scheduler, config, node, manager, reload, signals)
+                    await _serve(scheduler, config, node, manager, reload, rehearsal, signals)
                     nursery.cancel_scope.cancel()
         finally:
             manager.close()
@@ -213,6 +214,7 @@ async def _serve(
     node: Node,
     manager: ServiceManager,
     reload: Reload,
+    rehearsal: Rehearsal,
     signals: AsyncIterator[int],
 ) -> None:
     """Serve clients until a signal stops the node. The node runs a little longer, to respond to
@@ -240,6 +242,8 @@ async def _serve(
             port = make_port(scheduler, api, config.etcd, config.data_dir)
             reload.ports.append(port.admission.reload)
             await nursery.start(port.serve)
+        rehearsal.is_serving = True
+        nursery.start_soon(BundleFile(node).keep, api, config.etcd.is_encrypted)
         await nursery.start(socket)
         nursery.start_soon(
             publish_node, node, api.store, os.environb.get(b"BOOT_ID"), api.endpoints.own_value

@@ -28,7 +28,9 @@ _DIRECTORIES = ("", "wal", "snapshots", "state", "sessions")
 _RUNBOOK = 'follow "Data files were deleted" in troubleshooting/runbooks.md in raftd\'s manual'
 
 
-def findings(config: Config, disk: Disk, state: SqliteState, keys: KeyStore) -> Iterator[Finding]:
+def findings(
+    config: Config, disk: Disk, state: SqliteState, keys: KeyStore, is_serving: bool = True
+) -> Iterator[Finding]:
     """Raises OSError or StorageError if the result is unknown."""
     name, authority = config.name, disk.path / _AUTHORITY
     has_authority = config.etcd.is_encrypted and not config.etcd.cert_file
@@ -59,6 +61,9 @@ def findings(config: Config, disk: Disk, state: SqliteState, keys: KeyStore) -> 
         ):
             advice = "Delete it, restart the node, and give the clients `raftctl clients ca` again"
             yield next_start.fails(name, f"{why}. {advice}", f"rm {quote(str(authority))}")
+    elif has_authority and is_serving:
+        why = f"{authority} is missing, so etcd clients will need a new CA bundle afterwards"
+        yield next_start.unknown(name, why, "raftctl restart")
 
 
 def _inaccessible(disk: Disk, more: list[Path]) -> Iterator[Path]:

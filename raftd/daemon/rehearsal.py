@@ -43,6 +43,7 @@ class Rehearsal:
         self._next_start = next_start.NextStart(config, node.core.disk.initial)
         self._connections = NewConnections(node.core.state, node.peers, transport.try_connection)
         self._found: list[Finding] = []
+        self.is_serving = False  # until then, the etcd port may not have created its CA
         self._began_at = -math.inf
         self._done: trio.Event | None = None
         """Set when the running examination completes. None while none is running."""
@@ -91,7 +92,7 @@ class Rehearsal:
         if core.state.is_removed:
             return
         members = core.state.configuration
-        yield from data_files.findings(self._config, core.disk, self._state, keys)
+        yield from data_files.findings(self._config, core.disk, self._state, keys, self.is_serving)
         yield from self._next_start.findings(members, keys, self._transport.presented)
         yield from enablement.findings(self._node.name, is_alone=len(members.members) == 1)
 

@@ -41,6 +41,8 @@ class ClientTls(Tls):
         """Return the reason for a failed handshake."""
         if getattr(error, "verify_code", 0) in _UNKNOWN:
             return self.unknown
+        if error.reason == "TLSV1_ALERT_UNKNOWN_CA":
+            return 'the client does not trust this node ("unknown ca"); update its CA bundle'
         return getattr(error, "verify_message", str(error.reason).lower().replace("_", " "))
 
     def name_of(self, sock: ssl.SSLSocket) -> str:

@@ -20,7 +20,7 @@ from raftd.config import authority
 from raftd.config.credentials import CredentialsError
 from raftd.storage import document
 from raftd.storage.errors import DirectoryDamaged, StorageError, storage_errors
-from raftd.storage.files import REAL_FILES
+from raftd.storage.files import REAL_FILES, Files
 from raftd.wire import address
 from raftd.wire.address import Address, AddressError
 
@@ -32,7 +32,7 @@ _MAX_ROUTES_BYTES = 1 << 20
 
 
 class _Authority(msgspec.Struct, frozen=True):
-    member: int
+    member: int  # 0 from a recovery until the next start
     certificate: str
     key: str
 
@@ -40,7 +40,7 @@ class _Authority(msgspec.Struct, frozen=True):
 class OwnCertificate:
     """The port's CA and server certificate, in PEM. All methods block, and can raise FAILURES.
 
-    `member` is the node's ID. A restore or recovery changes it, which also replaces the CA."""
+    `member` is the node's ID. A restore or a new join changes it, which also replaces the CA."""
 
     def __init__(self, directory: Path, member: int) -> None:
         self._path = directory / FILE
@@ -60,6 +60,10 @@ class OwnCertificate:
                 f"{self._path}: is corrupt; delete it, start the node, and give the clients the"
                 " new CA certificates from `raftctl clients ca`"
             ) from error
+        if found is not None and not found.member:
+            found = msgspec.structs.replace(found, member=member)
+            with storage_errors("write", self._path, raise_disk_full=True):
+                document.write(REAL_FILES, self._path, FILE, found)
         if found is None or found.member != member:
             with self._scratch() as place:
                 authority.create(place, days=None)
@@ -91,6 +95,13 @@ class OwnCertificate:
                 yield place
         finally:
             shutil.rmtree(place, ignore_errors=True)
+
+
+def keep_authority(files: Files, old: Path, new: Path) -> None:
+    """Copy an intact CA to the data directory of a recovered node, which has another ID."""
+    with suppress(DirectoryDamaged), storage_errors("write", new, raise_disk_full=True):
+        if found := document.read(files, old / FILE, FILE, _Authority):
+            document.write(files, new / FILE, FILE, msgspec.structs.replace(found, member=0))
 
 
 def _pair(place: Path, name: str) -> tuple[str, str]:

@@ -29,8 +29,8 @@ def print_clients(state: Path) -> None:
     lines = [
         "These clients can connect, even if they were removed after the data was saved:",
         *client_table(clients),
-        "Remove unwanted clients with `raftctl clients remove NAME`. Give the others the",
-        "new CA certificate from `raftctl clients ca`, unless [etcd] sets cert_file.",
+        "Remove unwanted clients with `raftctl clients remove NAME`. When all members have",
+        "joined, update all copies of `raftctl clients ca`, unless [etcd] sets cert_file.",
     ]
     click.echo("\n".join(lines) + "\n")
 

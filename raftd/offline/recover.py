@@ -14,6 +14,7 @@ import click
 import msgspec
 
 import raftd
+from raftd.http.own_certificate import keep_authority
 from raftd.node.applying import restoring
 from raftd.node.keys import tokens
 from raftd.node.keys.keyring import Keyring, KeyStore
@@ -212,6 +213,7 @@ def _recover(stopped: Stopped, loaded: DirectoryContents, plan: Plan) -> dict[st
         _write_state(stopped, loaded, path)
         database.begin_at(path, first_index, partial(leases.reset_all, date_ms=date_ms))
         print_clients(path)
+        keep_authority(stopped.files, stopped.path, stopped.path / replacing.NEW)
         if keyring is not None:
             store.save(keyring)
 

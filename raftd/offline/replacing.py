@@ -16,7 +16,7 @@ from raftd.storage.errors import storage_errors
 from raftd.storage.files import Files
 
 NEW = "recovered"
-_NAMES = ("keys", "standing", "peers", "hard-state", "wal", "snapshots")
+_NAMES = ("keys", "port-authority", "standing", "peers", "hard-state", "wal", "snapshots")
 _STATE = "state"
 
 

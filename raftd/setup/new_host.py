@@ -20,6 +20,7 @@ from raftd.errors import CallFailed
 from raftd.exit_status import ExitStatus
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import survey
+from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.session import Session
 from raftd.ha.local.files import Files
 from raftd.node.keys.keyring import Keyring
@@ -32,6 +33,7 @@ from raftd.transport.errors import Unreachable, WrongCertificate
 from raftd.transport.trust import OwnKey
 from raftd.wire import address, joining
 from raftd.wire.joining import Invitation, JoinRefused, JoinRequest, JoinResponse
+from raftd.workloads.keys import ETCD_MEMBERS
 
 LEADER_TIMEOUT = 20.0
 """Seconds to wait for the leader to reach the new node."""
@@ -79,15 +81,20 @@ def join(invitation: Invitation) -> dict[str, object]:
         "cluster_id": answer.cluster_id.hex(),
         "configuration": str(node.file),
         "started": started,
-        "missing_units": _list_missing_units(node) if started else None,
+        "missing_units": _list_missing(node, {*members.members} - {name}) if started else None,
     }
 
 
-def _list_missing_units(node: LocalNode) -> list[str] | None:
-    """Print and return the cluster's services that this host lacks. None means unknown."""
+def _list_missing(node: LocalNode, others: set[str]) -> list[str] | None:
+    """Print what the `others` have and this host lacks. Return those services, or None."""
     with closing(Session()) as session:
         session.socket = str(node.config.socket)
         try:
+            if not node.config.etcd.listen and others.intersection(below(session, ETCD_MEMBERS)):
+                click.echo(
+                    f"Other members have an etcd port, but {node.name} has none. Add an [etcd]"
+                    f" table to\n{node.file}, and run `raftctl restart`."
+                )
             missing = sorted(
                 {*survey.units(session), *survey.elected(session)} - Files("").elected()
             )

@@ -40,6 +40,7 @@ JOBS = "raftd/jobs/"
 MUTES = "raftd/mutes/"
 CLIENTS = "raftd/clients/"
 TOKENS = "raftd/etcd/tokens/"
+ETCD_EXPORTED = "raftd/etcd/exported"
 REBOOT = "raftd/reboot"
 
 

@@ -8,10 +8,14 @@ import click
 
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.options import Command, pass_session
+from raftd.client import calls
 from raftd.client.protocol import NODE
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
+from raftd.ha.cluster import survey
+from raftd.ha.cluster.keys import below
+from raftd.workloads.keys import ETCD_EXPORTED, ETCD_PORTS
 
 
 @click.command(cls=Command, examples="raftctl clients ca > ca.pem")
@@ -19,8 +23,9 @@ from raftd.ha.base.text import clean
 def ca(session: CommandSession) -> None:
     """Print the CA bundle that clients use to verify the nodes.
 
-    The bundle contains one CA certificate for each member. Distribute a new bundle to the clients
-    after you add, replace or remove a member, and after a restore or a disaster recovery.
+    The bundle contains one CA certificate for each member. Clients on a member's host can use the
+    file /var/lib/raftd-ca/NODE.pem, which the node keeps current. Give all others a new bundle
+    after each membership change. The status warns while root's last export lacks a member.
     """
     answer = session.call(f"{NODE}.ListAuthorities", {"timeout_ms": session.timeout_ms})
     found = [each for each in answer["authorities"] if each.get("certificate")]
@@ -36,3 +41,21 @@ def ca(session: CommandSession) -> None:
             session.printer.json(each)
         else:
             session.printer.lines(map(clean, each["certificate"].splitlines()))
+    session.printer.flush()  # a bundle that could not be written is no export
+    try:
+        bundle = "".join(each["certificate"] for each in found)
+        if bundle not in below(session, ETCD_EXPORTED).values():
+            survey.do(session, calls.put(ETCD_EXPORTED, bundle, None))
+    except Failure as failure:
+        if failure.code != ExitCode.NOT_PERMITTED:
+            print(clean(f"raftctl: warning: cannot record the export: {failure}"), file=sys.stderr)
+
+
+def reminder(session: CommandSession) -> dict[str, str]:
+    """Return the advice for a membership change, if there is a bundle. This needs no quorum."""
+    advice = "afterwards, update etcd clients' host lists and CA bundles (`raftctl clients ca`)"
+    try:
+        ports = below(session, ETCD_PORTS, {"stale": True}).values()
+    except Failure:
+        return {}
+    return {"etcd_clients": advice} if any("BEGIN CERTIFICATE" in each for each in ports) else {}

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from raftctl.commands.cluster import members_keys, members_single, members_units
+from raftctl.commands.cluster import clients_ca, members_keys, members_single, members_units
 from raftctl.output import change_view, status_view, table
 from raftctl.output.command_session import CommandSession
 from raftctl.output.table import Cell, Column
@@ -256,12 +256,14 @@ def _change(session: CommandSession, action: str, name: str, done: str, **parame
     moves = bool(units) and action == "remove" and not parameters["dry_run"]
     if moves and _would_succeed(call(dry_run=True)["report"], force=parameters["force"]):
         units = members_units.move_away(session, name, units)
+    reminder = clients_ca.reminder(session) if action in {"add", "remove", "replace"} else {}
     answer = call()
     change: Change = answer["report"]
     is_removed = action == "remove" and change.get("index") is not None
     if is_removed and queued:
         members_units.dequeue(session, name)
     more: dict[str, Any] = {"next_step": members_units.cleanup(name, queued)} if is_removed else {}
+    more |= reminder if change.get("index") or not change.get("refused") else {}
     if session.json:
         more |= {"token": answer["token"]} if "token" in answer else {}
         if units:

@@ -5,6 +5,8 @@ Everything is computed on demand; there is no background task. Timeouts are in s
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+
 import msgspec
 import trio
 
@@ -22,13 +24,15 @@ from raftd.workloads.keys import REBOOT
 
 MONITOR = Caller(DAEMON.uid)
 """Has the daemon's rights, but its reads queue with those of clients and never delay a lease."""
+Examine = Callable[[], Awaitable[list[Finding]]]
 
 
 class ClusterHealth:
-    def __init__(self, node: Node, store: Store, locks: Locks) -> None:
+    def __init__(self, node: Node, store: Store, locks: Locks, bundle: Examine) -> None:
         self._node = node
         self._store = store
         self._locks = locks
+        self._bundle = bundle
 
     async def status(self, *, caller: Caller, timeout: float = 1.0) -> ClusterStatus:
         """Return the cluster status, including the findings about services, disks and jobs.
@@ -64,7 +68,8 @@ class ClusterHealth:
         """Return the workloads according to this node's applied state. Raises CallFailed."""
         with trio.move_on_after(timeout):
             reading = WorkloadReader(self._store, self._locks, caller, timeout)
-            return await reading.workloads(failovers=failovers)
+            found = await reading.workloads(failovers=failovers)
+            return found._replace(bundle=await self._bundle())
         raise NoQuorum("timed out reading the node's state")
 
     async def why_not_ready(

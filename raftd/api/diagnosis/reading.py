@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 import trio
@@ -14,6 +14,7 @@ from raftd.api.base.access import Caller
 from raftd.api.kv.store import Store
 from raftd.api.leases.locks import Locks
 from raftd.errors import CallFailed
+from raftd.findings import Finding
 from raftd.state_machine.kv.queries import Event, Item
 from raftd.workloads import agents, jobs, keys, mutes, reboots, services
 from raftd.workloads.condition import Service
@@ -44,6 +45,7 @@ class Workloads(NamedTuple):
     disk_users: set[str]
     """The keys below DISK_USERS, without that prefix."""
     mutes: dict[str, mutes.Mute]
+    bundle: Sequence[Finding] = ()
 
 
 class WorkloadReader:

@@ -35,6 +35,7 @@ def findings(workloads: Workloads, status: ClusterStatus, own_ms: int) -> Iterat
             or any(unit_of(name) in each.units for each in service.reports.values())
         ]
         yield from disk_users.findings(unit, service, used, now_ms)
+    yield from workloads.bundle
     yield from services.unused_files(workloads.units)
     for job, run in workloads.jobs.items():
         lost = jobs.why_lost(run, _sighting(run, workloads, status))

@@ -26,7 +26,7 @@ _TTL_S = 17
 """This is not the default, so it shows whether an agent has its settings."""
 _LINGERING = {"elections-frequent", "disk-slow"}
 """Reboots and a busy machine cause these findings, which last for minutes."""
-_SAVED = ("etc/raftd", "etc/systemd/system", "var/lib/raftd")
+_SAVED = ("etc/raftd", "etc/systemd/system", "var/lib/raftd", "var/lib/raftd-ca")
 _SETTINGS = """
 [limits]
 entry_bytes = 32768
@@ -136,6 +136,9 @@ class Cluster:
         host = self.hosts[node]
         others = [each for each in self.hosts.values() if each is not host]
         _check_node(host, others[0])
+        if "cert_file =" not in host.sh(f"grep -v '^#' /etc/raftd/{node}.toml"):
+            host.until(f"runuser -u nobody -- cat /var/lib/raftd-ca/{node}.pem >/tmp/bundle")
+            host.sh('test "$(cat /tmp/bundle)" = "$(cat /shared/ca.pem)"')
         host.sh(": >/var/log/nginx/access.log")
         host.until(f"raftctl --timeout=30 units move {SERVICE} {node}")
         others[0].until(f"{_CURL} http://{_ADDRESS}/ | grep -x {node}")

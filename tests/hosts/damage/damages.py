@@ -58,7 +58,8 @@ def possible(host: Machine) -> list[Damage]:
     pid = host.show(f"raftd@{host.name}", "MainPID")
     links = host.run("find", f"/proc/{pid}/fd", "-printf", r"%l\n", check=False).stdout
     opened = [PurePath(each) for each in links.splitlines()]
-    listed = host.until(rf"find /etc/raftd {_DATA} -type f,d -printf '%p %y %u %m %s\n'")
+    opened.append(PurePath(f"{_DATA}-ca"))  # The sandbox has mounted this directory.
+    listed = host.until(rf"find /etc/raftd {_DATA} {_DATA}-ca -type f,d -printf '%p %y %u %m %s\n'")
     found: list[Damage] = []
     for line in sorted(listed.splitlines()):
         path, kind, owner, mode, size = line.rsplit(" ", 4)

@@ -43,6 +43,12 @@ def tokens_in(said: str) -> dict[str, str]:
     return dict(re.findall(r"for (\w+):\s+(raftd1_\S+)", said))
 
 
+def set_address(machine: Machine, address: str) -> None:
+    machine.write("/etc/systemd/network/10-host0.network", _INTERFACE.format(address))
+    machine.run("systemctl", "enable", "--now", "systemd-networkd")
+    machine.until(f"grep -q ' {address}$' /proc/net/fib_trie")
+
+
 class Hosts(Mapping[str, Machine]):
     def __init__(self, machines: dict[str, Machine], network: str) -> None:
         self._machines = machines
@@ -68,11 +74,7 @@ class Hosts(Mapping[str, Machine]):
         def start(node: str) -> Machine:
             log = logs / f"{node}.log"
             machine = Machine(other.get(node, installed), shared, log, network=network, name=node)
-            stack.enter_context(machine)
-            interface = _INTERFACE.format(ADDRESSES[node])
-            machine.write("/etc/systemd/network/10-host0.network", interface)
-            machine.run("systemctl", "enable", "--now", "systemd-networkd")
-            machine.until(f"grep -q ' {ADDRESSES[node]}$' /proc/net/fib_trie")
+            set_address(stack.enter_context(machine), ADDRESSES[node])
             return machine
 
         with ExitStack() as stack:

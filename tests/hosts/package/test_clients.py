@@ -2,6 +2,11 @@
 
 import sys
 
+import pytest
+
+from tests.hosts.package import earlier
+from tests.hosts.package.hosts import tokens_in
+
 CONFIGURATION = """
 [members]
 node1 = ""
@@ -32,3 +37,47 @@ def test_a_client_connects_to_an_address_that_no_setting_names(host, tmp_path):
     for file in files:
         file.write_text(host.sh(f"cat {place}/{file.name}"))
     assert host.in_network(sys.executable, "-c", CLIENT, *map(str, files)).split() == ["200", "403"]
+
+
+@pytest.mark.long
+def test_the_bundle_file_from_an_upgrade_to_a_purge(machine, shared):
+    host, read = machine, "runuser -u nobody -- cat /var/lib/raftd-ca/node1.pem"
+    (shared / "0.5.0.deb").write_bytes(earlier.package_of("1f094ba").read_bytes())
+    host.sh("dpkg -i /shared/0.5.0.deb")
+    host.write("/etc/raftd/node1.toml", CONFIGURATION)
+    host.sh("systemctl start raftd@node1")
+    bundle = host.until("raftctl clients ca")
+    host.sh("dpkg -i /shared/raftd.deb && systemctl restart raftd@node1")
+    assert host.until(read) == bundle
+    assert host.sh("stat -c %a /var/lib/raftd/node1 /run/raftd/node1").split() == ["700", "750"]
+    assert host.sh("runuser -u nobody -g raftd -- raftctl clients ca 2>&1") == bundle
+    assert host.run("sh", "-c", "raftctl clients ca >/dev/full", check=False).returncode
+    assert host.run("raftctl", "kv", "get", "raftd/etcd/exported", check=False).returncode
+
+    for damage in ("chmod 700", "chown root"):
+        host.sh(f"{damage} /var/lib/raftd-ca")
+        host.until("raftctl doctor | grep bundle-file")
+        host.sh("systemd-tmpfiles --create raftd.conf")
+        host.until("! raftctl doctor | grep bundle-file")
+    host.sh("rm -r /var/lib/raftd-ca && systemctl restart raftd@node1")
+    host.until("raftctl doctor | grep bundle-file")
+    host.sh("systemd-tmpfiles --create raftd.conf && systemctl restart raftd@node1")
+    host.until(read)
+
+    host.sh("systemctl disable --now raftd@node1")
+    assert host.sh(read) == bundle
+    host.run("systemctl", "reboot", check=False)
+    host.wait_for_reboot()
+    assert (host.show("raftd@node1", "ActiveState"), host.sh(read)) == ("inactive", bundle)
+    host.sh("dpkg --purge raftd && test ! -e /var/lib/raftd-ca")
+
+
+@pytest.mark.long
+def test_join_points_out_a_missing_etcd_port(hosts):
+    first = hosts["node1"]
+    first.write("/etc/raftd/node1.toml", '[etcd]\nlisten = "https://192.0.2.1:2379"\n')
+    tokens = tokens_in(first.sh("raftd init --tokens node1=192.0.2.1 node2=192.0.2.2"))
+    bundle = first.until("raftctl clients ca")
+    joined = hosts["node2"].run("raftd", "join", text=tokens["node2"])
+    assert "have an etcd port, but node2 has none" in joined.stdout
+    assert hosts["node2"].until("cat /var/lib/raftd-ca/node2.pem") == bundle

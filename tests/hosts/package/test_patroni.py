@@ -2,11 +2,14 @@
 Those of docs/install/recipes.md give its primary an address."""
 
 import re
+import time
+from contextlib import ExitStack
 
 import pytest
 
 from tests.hosts.package import debian
-from tests.hosts.package.hosts import ADDRESSES, Hosts
+from tests.hosts.package.hosts import ADDRESSES, Hosts, set_address
+from tests.hosts.package.machine import Machine
 from tests.hosts.package.pages import DOCS, follow, recipe
 
 pytestmark = pytest.mark.long
@@ -41,6 +44,43 @@ def test_from_fresh_hosts_to_a_takeover(hosts):
     other.until(f"{psql} 'INSERT INTO notes VALUES (2)'", PATIENCE)
     hosts.power_on(primary)
     has(hosts[primary], 2)
+
+
+def test_the_primary_outlives_all_original_nodes(hosts, installed, shared, tmp_path):
+    """Follows both procedures of docs/operations/members.md."""
+    primary = hosts[hosts["node1"].until("raftctl kv get /service/main/leader", PATIENCE)]
+    psql = "runuser -u postgres -- psql -Atc"
+    primary.until(f"{psql} 'CREATE TABLE notes AS SELECT 1'", PATIENCE)
+    started = primary.sh(f"{psql} 'SELECT pg_postmaster_start_time()'")
+    dead, working = (node for node in hosts if node != primary.name)
+
+    def join(command, node, address):
+        host = Machine(installed, shared, tmp_path / node, network=hosts.network, name=node)
+        set_address(stack.enter_context(host), address)
+        host.write(f"/etc/raftd/{node}.toml", f'[etcd]\nlisten = "https://{address}:2379"\n')
+        said = primary.sh(f"raftctl --timeout 60 members {command} {node} {address} 2>&1")
+        assert "CA bundle" in said
+        joined = host.run("raftd", "join", text=re.search(r"raftd1_\S+", said)[0])
+        assert "etcd port" not in joined.stdout
+        primary.until("raftctl status | grep 'any one node'")
+        return host
+
+    with ExitStack() as stack:
+        hosts.power_off(dead)
+        primary.until(f"raftctl members remove {dead}")
+        join("add", "node4", ADDRESSES[dead])
+        hosts[working].until("raftctl drain --strict")
+        last = join(f"replace {working}", "node5", "192.0.2.5")
+        primary.until(f"! raftctl members | grep {working}")
+        hosts.power_off(working)
+        primary.sh(f"sed -i s/{ADDRESSES[working]}:/192.0.2.5:/ /etc/patroni/config.yml")
+        time.sleep(300)  # Patroni discovers the new address
+        assert "bundle" not in primary.run("raftctl", "doctor", check=False).stdout
+        primary.run("systemctl", "stop", f"raftd@{primary.name}")
+        for _ in range(45):  # longer than the lock's TTL
+            primary.sh(f"{psql} 'INSERT INTO notes VALUES (2)' && sleep 1")
+        assert last.until("raftctl kv get /service/main/leader") == primary.name
+        assert primary.sh(f"{psql} 'SELECT pg_postmaster_start_time()'") == started
 
 
 def test_an_address_follows_the_primary(hosts):

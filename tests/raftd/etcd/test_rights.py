@@ -231,8 +231,9 @@ def test_real_clients_at_a_follower(desk):
     desk.ctl("clients add app --read /b")
     assert DENIED[1] in watch.stdout.read()
 
-    desk.ctl(f"members remove {third.name} --force")
+    assert "CA bundle" in desk.ctl(f"members remove {third.name} --force")
     assert desk.ctl("clients ca").count("BEGIN") == 2
+    assert desk.ctl("kv get raftd/etcd/exported").count("BEGIN") == 2
     desk.node.stop()
     follower.stop()
     follower.start()
@@ -240,8 +241,8 @@ def test_real_clients_at_a_follower(desk):
     assert desk.client("app", follower).outcome("Range", key=b"/c", serializable=True)[0] == 14
 
 
-def test_a_restore_lists_the_clients_and_changes_the_authority(desk):
-    (node,) = desk.start(1)
+def test_a_restore_changes_the_authority_and_a_recovery_keeps_it(desk):
+    (node,) = cluster = desk.start(1)
     desk.fetch_ca()
     desk.admit("app", "--write /app/")
     desk.ctl("snapshot save backup")
@@ -259,3 +260,10 @@ def test_a_restore_lists_the_clients_and_changes_the_authority(desk):
     node.stop()
     recover = sys.executable, "-m", "raftd", "recover", node.data
     assert "  app  write /app/\n" in run(*recover, *run(*recover).split()[-2:])
+    node.start()
+    node.wait_until_up()
+    desk.until("app", "served")  # with the bundle from before the recovery
+    assert "does not trust this node" in cluster.logs()
+    assert "port-authority" not in desk.ctl("doctor", None)
+    (node.data / "port-authority").unlink()
+    wait_until(lambda: "port-authority" in desk.ctl("doctor", None), "the loss is reported")

@@ -1,0 +1,38 @@
+"""The CA bundle: the certificates with which etcd clients verify the members."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import msgspec
+
+from raftd.api.auth.client_list import PORTS, Port
+from raftd.api.auth.publishing import TIMEOUT
+from raftd.api.diagnosis.health import MONITOR
+from raftd.api.kv.endpoints import Endpoints
+from raftd.api.kv.store import Store
+from raftd.findings import CLUSTER, Finding, finding
+from raftd.workloads.keys import ETCD_EXPORTED
+
+
+async def authorities(store: Store, endpoints: Endpoints, *, stale: bool) -> dict[str, bytes]:
+    """Return the CAs (PEM) of the current members, sorted by name. Raises CallFailed."""
+    page = await store.range(PORTS, stale=stale, caller=MONITOR, timeout=TIMEOUT)
+    stored = {}
+    for item in page.items:
+        with suppress(ValueError, RecursionError):
+            if (port := msgspec.json.decode(item.value, type=Port)).authority:
+                stored[port.member] = port.authority.encode()
+    members = await endpoints.members(caller=MONITOR, timeout=TIMEOUT) if stored else []
+    return dict(sorted((e.name, stored[e.id]) for e in members if e.urls and e.id in stored))
+
+
+async def findings(store: Store, endpoints: Endpoints) -> list[Finding]:
+    """Report the members whose CA an administrator's last export lacks. Raises CallFailed."""
+    key = ETCD_EXPORTED.encode()
+    if not (last := await store.get(key, stale=True, caller=MONITOR, timeout=TIMEOUT)):
+        return []
+    current = await authorities(store, endpoints, stale=True)
+    names = ", ".join(name for name, pem in current.items() if pem not in last.value)
+    cause = f"the last exported CA bundle lacks {names}; give the etcd clients a new one"
+    return [finding("bundle-outdated", CLUSTER, cause, "raftctl clients ca")] if names else []
