@@ -116,6 +116,12 @@ def _name(_ctx: click.Context, _argument: click.Parameter, name: str | None) -> 
     help="Accept certificates for NAME from your own CA. This replaces the client's registered"
     " certificates, and can be combined with a password.",
 )
+@click.option(
+    "--if-changed",
+    is_flag=True,
+    help='Keep the client logged in if the password is the same, and print "unchanged" if there was'
+    " nothing to do. Use this in playbooks.",
+)
 @pass_session
 def add(
     session: CommandSession,
@@ -127,6 +133,7 @@ def add(
     everything: bool,
     password: bool | None,
     common_name: bool,
+    if_changed: bool,
 ) -> None:
     """Add a client, or update its credentials and permissions.
 
@@ -157,6 +164,8 @@ def add(
         parameters["password"] = _read_password(name) if password else ""
     if common_name:
         parameters["common_name"] = True
+    if if_changed:
+        parameters["if_changed"] = True
     answer = session.call(f"{NODE}.AddClient", parameters, changes=True)
     client = answer.pop("client")
     answer["warnings"] += _password_warnings(parameters.get("password", ""))
@@ -166,6 +175,7 @@ def add(
         session.printer.json(_as_json(client) | answer)
     else:
         done = "updated" if answer["existed"] else "added"
+        done = "unchanged" if if_changed and not answer["changed"] else done
         session.printer.lines([clean(f"{done} {name} ({_credentials(client)}): {_rights(client)}")])
 
 

@@ -62,26 +62,28 @@ class Clients:
         client: Client,
         password: str | None = None,
         *,
+        if_changed: bool = False,
         caller: Caller,
         timeout: float,
-    ) -> tuple[Client, bool, list[str]]:
+    ) -> tuple[Client, Client | None, list[str]]:
         """Add a client, or replace its rights, and its certificates if `client` has any.
 
         A `password` replaces the current one, and "" removes it. In both cases, a `client` without
-        rights keeps the existing rights. Returns the stored entry, whether the name already
-        existed, and warnings."""
+        rights keeps the existing rights. With `if_changed`, an unchanged password keeps its hash,
+        and therefore its tokens. Returns the new entry, the previous entry, and warnings."""
         check(caller, Action.ADMINISTER)
         _validate_name(name)
         deadline, key = trio.current_time() + timeout, entry_key(name)
         rows = await self._rows(CLIENTS, stale=False, timeout=timeout)
         others = _clients_in(rows)
-        before = others.pop(name, None)
+        before, wanted = others.pop(name, None), client
         if before is not None and password is not None and client.rights() == Rights():
             client = replace(client, all=before.all, read=before.read, write=before.write)
         _validate(client)
         if client.certificates:
             self._refuse_taken(client, others)
-        client = _with_credentials(name, client, before, await self._hash(password))
+        hashed = await self._hash(password, before.password if before and if_changed else "")
+        client = _with_credentials(name, client, before, hashed)
         warnings = [*_warnings(name, client, await self._ports(stale=True, timeout=timeout))]
         stored, value = rows.get(key), client.encode()
         revision = stored.modified if stored else 0
@@ -90,15 +92,20 @@ class Clients:
             txn = Txn((Compare(key, "modified", "=", revision),), (Put(key, value),))
             left = max(0.0, deadline - trio.current_time())
             done = await self._store.txn(txn, caller=caller, timeout=left)
+            if done.failed and if_changed and (left := deadline - trio.current_time()) > 0:
+                # A playbook runs the same command on all hosts at the same time.
+                return await self.add(
+                    name, wanted, password, if_changed=True, caller=caller, timeout=left
+                )
             if done.failed:
                 raise Refused(f'the client "{name}" was modified concurrently; try again')
             revision = done.revision
         if stored is not None:
             warnings += await outdated_members(self._node, name, revision, deadline)
         await _wait_for_ports_to_reload(deadline)
-        return client, stored is not None, warnings
+        return client, before, warnings
 
-    async def _hash(self, password: str | None) -> str | None:
+    async def _hash(self, password: str | None, reusable: str) -> str | None:
         if not password:
             return password
         if features.refusal(features.RELEASE_0_3, self._node.feature_level):
@@ -106,7 +113,7 @@ class Clients:
                 "passwords require raftd 0.3.0 or later on all members: see `raftctl status`",
                 code=Code.NOT_UPGRADED,
             )
-        return await self._hashing.in_thread(password_hash.make, password)
+        return await self._hashing.in_thread(password_hash.make, password, reusable)
 
     def _refuse_taken(self, client: Client, others: dict[str, Client]) -> None:
         remedy = "generate a new one with `raftctl clients key`"

@@ -29,11 +29,11 @@ def is_usable(hashed: str) -> bool:
     return match is not None and 4 <= int(match[1]) <= MAX_COST
 
 
-def make(password: str) -> str:
-    """Return a hash of the password with a new salt. Raises Invalid."""
+def make(password: str, reusable: str = "") -> str:
+    """Return the hash `reusable` if it matches, or else a hash with a new salt. Raises Invalid."""
     if not 0 < len(password.encode()) <= MAX_BYTES or "\0" in password:
         raise Invalid(f"a password must have 1 to {MAX_BYTES} bytes and must not contain NUL")
-    hashed = _crypt(password, None)
+    hashed = reusable if reusable and matches(password, reusable) else _crypt(password, None)
     if not is_usable(hashed):
         raise Refused(
             "this system's libcrypt does not support bcrypt; install libxcrypt 4 or later"

@@ -28,6 +28,7 @@ class MembersAndClients(MembersWithKeys):
         timeout_ms: int | None,
         password: str | None,
         common_name: bool | None,
+        if_changed: bool | None,
     ) -> Reply:
         wanted = Client(
             () if certificates is None else certificates_in(certificates),
@@ -37,10 +38,11 @@ class MembersAndClients(MembersWithKeys):
             common_name=common_name is True,
         )
         timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
-        client, existed, warnings = await self._clients.add(
-            name, wanted, password, caller=call.caller, timeout=timeout
+        client, before, warnings = await self._clients.add(
+            name, wanted, password, if_changed=bool(if_changed), caller=call.caller, timeout=timeout
         )
-        return {"client": _as_reply(name, client), "existed": existed, "warnings": warnings}
+        outcome = {"existed": before is not None, "changed": client != before}
+        return {"client": _as_reply(name, client), **outcome, "warnings": warnings}
 
     async def remove_client(self, call: Call, name: str, timeout_ms: int | None) -> Reply:
         timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
