@@ -20,7 +20,7 @@ from raftd.etcd.call import Call
 from raftd.etcd.callers import Callers
 from raftd.etcd.fast_path import FastPath
 from raftd.etcd.gate import Gate
-from raftd.etcd.gateway import JsonCall
+from raftd.etcd.gateway import JSON, JsonCall
 from raftd.etcd.grpc import CONTENT_TYPE, GrpcCall
 from raftd.etcd.messages import Message, pb
 from raftd.etcd.status import Grpc, Status
@@ -41,6 +41,11 @@ _TIMEOUT = 5.0
 """The base timeout of a call in seconds. As in etcd, two election timeouts are added."""
 _LEADERLESS_TIMEOUTS = 3
 """Streams with the `hasleader` header end after this many election timeouts without a leader."""
+_NO_V2 = (
+    b'{"message":"raftd does not support the etcd v2 API",'
+    b'"cause":"use v3; in the configuration of Patroni, rename the section etcd to etcd3"}\n'
+)
+"""An error in the format of the v2 API. Patroni logs these two fields."""
 
 
 class Port:
@@ -93,6 +98,8 @@ class Port:
         headers, caller = exchange.headers, self.admission.caller_of(exchange.connection.client)
         if b"origin" in headers:  # otherwise any web page could write to a port on loopback
             exchange.refuse(403, "raftd does not accept requests from web pages")
+        elif exchange.path.startswith(b"/v2/"):
+            exchange.respond(404, JSON, _NO_V2)
         elif not headers.get(b"content-type", b"").startswith(CONTENT_TYPE):
             method = methods.for_http(exchange.method, exchange.path)
             self._begin(JsonCall(self, exchange, method, caller))

@@ -43,8 +43,8 @@ def tree():
 
 
 class Database:
-    def __init__(self, name, directory, network, etcd3, timing):
-        """`etcd3` is that section of Patroni's configuration."""
+    def __init__(self, name, directory, network, store, timing, section="etcd3"):
+        """`store` is the content of that `section` of Patroni's configuration."""
         self.name, self._directory, self._wrapper = name, directory / name, network.wrapper(name)
         self._file, libraries = self._directory / "patroni.yml", tree() / "usr" / "lib"
         self._programs = max(libraries.glob("postgresql/*/bin"))
@@ -76,7 +76,7 @@ class Database:
         settings = {
             "scope": "main",
             "name": name,
-            "etcd3": etcd3,
+            section: store,
             "restapi": {"listen": rest, "connect_address": rest},
             "bootstrap": {"dcs": timing, "initdb": ["no-sync"]},
             "watchdog": {"mode": "off"},

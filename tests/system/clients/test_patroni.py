@@ -10,7 +10,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from tests.raftd.etcd.authority import Authority
-from tests.raftd.etcd.clients import url_of
+from tests.raftd.etcd.clients import url_of, with_ports
 from tests.support.daemons.cluster import Cluster
 from tests.support.waiting import wait_until
 from tests.system.clients import moving
@@ -185,3 +185,14 @@ def test_it_moves_from_etcd_and_back_without_a_demotion(tmp_path):
             primary.stays_primary()
             assert site.lock() == lock
             check_replicates("with etcd again", primary, *replicas)
+
+
+def test_patroni_logs_that_it_needs_the_etcd3_section():
+    require_namespaces()
+    with Network(["db1"]) as network, with_ports(Cluster(1)) as cluster:
+        (node,) = cluster
+        node.wrapper = network.wrapper("db1")
+        cluster.start()
+        store = {"url": url_of(node)}
+        with Database("db1", cluster.directory, network, store, TIMING, "etcd").started() as old:
+            old.wait_for_log("rename the section etcd to etcd3")
