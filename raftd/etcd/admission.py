@@ -81,6 +81,8 @@ class Admission:
         self._listener = listener
         self._in_thread = listener.scheduler.in_thread
         self._settings = settings
+        plaintext = tuple(str(url) for url in settings.listen if not url.is_encrypted)
+        self._anonymous_urls = () if settings.plaintext_needs_login else plaintext
         self._data_dir = data_dir
         self._files = port_tls.read(settings, api.clients.peers_ca)
         self._own: OwnCertificate | None = None
@@ -148,12 +150,13 @@ class Admission:
             self._listener.use(self._current)
             self._api.clients.warn_with(lambda: {"certificate": self._warning()})
             self._log_warning()
-        plaintext = tuple(str(url) for url in settings.listen if not url.is_encrypted)
+        self._api.clients.warn_with(lambda: {"port-unprotected": self._unprotected(self._list)})
+        plaintext = any(not url.is_encrypted for url in settings.listen)
         authority = self._own.authority if self._own else ""
         port = client_list.Port(
             member,
             authority,
-            () if settings.plaintext_needs_login else plaintext,
+            self._anonymous_urls,
             has_ca_file=bool(self._files.authority),
             needs_certificate=not (plaintext or settings.allow_no_certificate),
         )
@@ -183,11 +186,22 @@ class Admission:
         if (warning := self._warning()) is not None:
             log.warning("%s", warning)
 
+    def _unprotected(self, listed: _List) -> str | None:
+        """Return a warning if restricted clients could bypass their permissions."""
+        if not self._anonymous_urls or all(each.all for each in listed.clients.values()):
+            return None
+        return (
+            f"anyone who can connect to {', '.join(self._anonymous_urls)} can bypass the clients'"
+            " permissions; in [etcd], set plaintext_needs_login = true or use only https://"
+        )
+
     def _use_list(
         self, clients: dict[str, client_list.Client], revisions: dict[str, int], is_current: bool
     ) -> None:
         old, new = self._list, _List(clients, revisions, is_current=is_current)
         self._list, self._tls = new, None
+        if (warning := self._unprotected(new)) and not self._unprotected(old):
+            log.warning("%s", warning)
         self.caller_of.cache_clear()
         self.caller_named.cache_clear()
         self.on_change()

@@ -78,5 +78,6 @@ async def _has_password(call: Call, name: str) -> bool:
 
 
 def auth_status(call: Call, _: Message) -> None:
-    enabled = call.port.admission.has_passwords
+    admission, client = call.port.admission, call.exchange.connection.client
+    enabled = admission.has_passwords and (client.is_encrypted or admission.requires_login(client))
     call.reply(pb.AuthStatusResponse(header=call.port.header(), enabled=enabled, authRevision=1))

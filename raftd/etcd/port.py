@@ -82,10 +82,12 @@ class Port:
     async def serve(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Serve until cancelled. Raises CannotListen, CredentialsError, StorageError."""
         async with trio.open_nursery() as nursery:
+            # First, because raftd 0.5.0 relays only one unknown finding code for each member.
+            self.api.clients.warn_with(self.listener.warnings)
             await self.admission.start(nursery)
             nursery.start_soon(self.callers.keep_tokens)
             await nursery.start(self.listener.serve, self._settings.listen)
-            log.info("serving etcd's API at %s", ", ".join(map(str, self._settings.listen)))
+            log.info("serving etcd's API at %s", self.listener.open_urls)
             task_status.started()
             try:
                 await self._end_unservable_calls()

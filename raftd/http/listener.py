@@ -34,6 +34,8 @@ from raftd.wire.address import Address
 
 log = logging.getLogger("raftd.http")
 
+FALLBACK_DELAY = 120.0
+"""Seconds that an https:// host name waits for a local address before all interfaces are used."""
 _ACCEPT_BATCH = 16
 _RETRY_INTERVAL = 0.05
 _WARNING_INTERVAL = 60.0
@@ -67,6 +69,16 @@ class Listener:
         self._anonymous: dict[Connection, None] = {}
         """Connections that have not yet completed the handshake and sent data, oldest first."""
         self._silent_until: dict[str, float] = {}
+        self._listening: list[Listening] = []
+
+    @property
+    def open_urls(self) -> str:
+        urls = (str(each.address) for each in self._listening if not each.is_waiting)
+        return ", ".join(urls) or "no address yet"
+
+    def warnings(self) -> dict[str, str | None]:
+        """Return the problems with the addresses, by finding code."""
+        return {each.code: each.problem for each in self._listening if each.problem}
 
     def use(self, tls: Callable[[], ClientTls]) -> None:
         """Set the function that returns the current TLS configuration for new connections."""
@@ -91,7 +103,9 @@ class Listener:
         try:
             async with trio.open_nursery() as nursery:
                 for address in addresses:
-                    listening = Listening(self.scheduler, address, partial(self._listen, nursery))
+                    listen = partial(self._listen, nursery)
+                    listening = Listening(self.scheduler, address, listen, FALLBACK_DELAY)
+                    self._listening.append(listening)
                     await listening.update()
                     nursery.start_soon(listening.maintain)
                 task_status.started()

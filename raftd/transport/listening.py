@@ -3,6 +3,8 @@
 A host name stands for all its addresses. But a host may know its own name only as 127.0.1.1
 (hosts(5)), or not at all. With TLS the node then listens on every address. Without TLS that could
 expose all data, so the node reports the cause instead.
+
+With a `fallback_delay`, a name without a local address first gets that many seconds to gain one.
 """
 
 from __future__ import annotations
@@ -32,6 +34,8 @@ RESOLVE_TIMEOUT = 1.0
 """Seconds that a starting node waits for the name server."""
 _PLACEHOLDERS = {"127.0.0.1", "127.0.1.1", "::1"}
 """What /etc/hosts gives for the host's own name, in place of a real address."""
+_WAITING, _EXPOSED, _OTHER = "port-waiting", "port-exposed", "member-warning"
+"""Finding codes. The first postpones restarts and reboots, so it is only for a limited wait."""
 
 Stop = Callable[[], None]
 Listen = Callable[[Address], tuple[Stop, int]]
@@ -39,11 +43,17 @@ Listen = Callable[[Address], tuple[Stop, int]]
 
 
 class Listening:
-    def __init__(self, scheduler: Scheduler, address: Address, listen: Listen) -> None:
+    def __init__(
+        self, scheduler: Scheduler, address: Address, listen: Listen, fallback_delay: float = 0
+    ) -> None:
         self.address = address
         """Port 0 is replaced by the port that was free."""
         self.problem: str | None = None
-        """Why other hosts cannot connect."""
+        """Why other hosts cannot connect, or why a delayed fallback is in use."""
+        self.code = _OTHER
+        """The finding code for `problem`."""
+        self._fallback_delay = fallback_delay
+        self._fallback_at = trio.current_time() + fallback_delay
         self._host = ResolvedHost(scheduler, address)
         self._listen = listen
         self._listeners: dict[str, Stop] = {}
@@ -57,7 +67,7 @@ class Listening:
         """Listen on the addresses that exist now. Raises CannotListen."""
         with trio.move_on_after(RESOLVE_TIMEOUT):
             self._known = await self._host.ips()
-        wanted = _ips_to_bind(self.address, self._known)
+        wanted = self._wanted()
         # A listener whose address is away for a while works again when it is back.
         for ip in self._listeners.keys() - wanted:
             self._listeners.pop(ip)()
@@ -67,6 +77,18 @@ class Listening:
                 self._listeners[ip], port = self._listen(one)
                 self.address = msgspec.structs.replace(self.address, port=port)
         self._report(self._problem())
+
+    def _wanted(self) -> list[str]:
+        """Return the IP addresses to listen on now, and update `code`."""
+        known, now, delay = self._known, trio.current_time(), self._fallback_delay
+        wanted = _ips_to_bind(self.address, known)
+        is_delayed = delay > 0 and wanted != known and _PLACEHOLDERS.isdisjoint(known)
+        # A host that has had the address is not behind NAT, so it needs no fallback.
+        if is_delayed and self._listeners.keys().isdisjoint(known):
+            self.code = _WAITING if now < self._fallback_at else _EXPOSED
+        else:
+            self.code, self._fallback_at = _OTHER, now + delay
+        return known if is_delayed and self.code != _EXPOSED else wanted
 
     async def maintain(self) -> None:
         """Repeat `update` for as long as that can change anything."""
@@ -83,10 +105,15 @@ class Listening:
             self._listeners.popitem()[1]()
 
     def _problem(self) -> str | None:
+        missing = f"this host does not have the address {' or '.join(sorted(self._known))}"
+        why = missing if self._known else self._host.unresolved
         if self.is_waiting:
-            missing = f"this host does not have the address {' or '.join(sorted(self._known))}"
-            why = missing if self._known else self._host.unresolved
             return f"cannot listen on {self.address} yet: {why}; if this persists, correct `listen`"
+        if self.code == _EXPOSED:
+            return (
+                f"{self.address} is open on all interfaces: {why}; set `listen` to a local address"
+                " or 0.0.0.0, and put the name in `advertise`"
+            )
         if _is_public_name(self.address) and self._listeners.keys() <= _PLACEHOLDERS:
             return (
                 f"no other host can connect: {self.address.host} resolves to the loopback address"

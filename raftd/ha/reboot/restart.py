@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from raftd.client import calls
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
+from raftd.ha.cluster import findings
 from raftd.ha.cluster.session import Session, fetch_status
 from raftd.ha.cluster.survey import do, leases
 from raftd.ha.local.files import Files
@@ -60,6 +61,9 @@ def _take_turn(session: Session, host: RebootHost) -> tuple[str, int]:
     status: Status = fetch_status(session)  # type: ignore[assignment]
     if before is not None and turns.is_in_use(before, status):
         raise Postponed(turns.describe(before, status))
+    for each in findings.of(status):  # or a rolling restart could close all etcd ports at once
+        if each["code"] == "port-waiting" and each["subject"] != status["node"]:
+            raise Postponed(findings.message(each))
     comeback.check(status, host, reboots=False)
     name, now_ms = status["node"], turns.agreed_ms(status, int(host.time() * 1000))
     lease = do(session, calls.grant(TURN_S)).id

@@ -58,6 +58,12 @@ def test_a_node_restarts_after_the_turn_of_another_host(cluster, raftctl):
     assert cluster.done == ["take", "restart raftd@node1", "free"]
 
 
+def test_a_restart_waits_for_the_etcd_port_of_another_node(cluster, raftctl):
+    for node, code in ("node2", 6), ("node1", 0):
+        cluster.status["findings"] = [findings.make("port-waiting", "warning", node, "cause", "")]
+        assert (raftctl("restart", "--wait", "10s").code, bool(cluster.done)) == (code, not code)
+
+
 def test_a_node_that_the_cluster_needs_is_not_restarted(cluster, raftctl):
     cluster.status = canned.one_down()
     result = raftctl("restart")

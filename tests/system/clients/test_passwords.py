@@ -13,6 +13,7 @@ import pytest
 from tests.raftd.etcd.authority import Authority
 from tests.raftd.etcd.clients import Grpc, Json, Refusal, revision_of, url_of, with_ports
 from tests.support.daemons.cluster import Cluster
+from tests.support.waiting import wait_until
 from tests.system.clients import moving
 from tests.system.clients.patroni import LEADS, Database
 from tests.system.clients.programs import etcd_program, real_etcd, running
@@ -183,3 +184,29 @@ def test_a_running_patroni_moves_with_its_password(tmp_path):
         database.stays_primary()
         after = etcdctl("--user=root:secret", "get", "/service/main/leader", "-wfields")
         assert after.partition('"Key"')[2] == lock.partition('"Key"')[2] != ""
+
+
+def test_a_url_without_a_login_is_reported_as_unprotected():
+    with with_ports(Cluster(1)) as cluster:
+        (node,) = cluster.start()
+
+        def add(*words):
+            command = [sys.executable, "-m", "raftctl", "--socket", node.socket, "--timeout=60"]
+            command += ["clients", "add", "app", "--password", "--if-changed"]
+            return moving.run(*command, *words, input="secret").splitlines()[-1]
+
+        def is_reported():
+            return any(each["code"] == "port-unprotected" for each in node.status()["findings"])
+
+        assert add("--all") == "added app (password): all"
+        assert add("--all") == "unchanged app (password): all"
+        assert not is_reported()
+        assert [json.loads(add("--write=/a/", "-ojson"))["changed"] for _ in "12"] == [True, False]
+        wait_until(is_reported, "the status has the finding")
+        assert "Status: false" in moving.etcdctl(url_of(node), "auth", "status")
+        node.stop()
+        node.settings["etcd"]["plaintext_needs_login"] = True
+        cluster.start()
+        assert "Status: true" in moving.etcdctl(url_of(node), "--user=app:secret", "auth", "status")
+        assert not is_reported()
+        assert node.log.count("can bypass") == 1
