@@ -39,8 +39,8 @@ FROM_SOURCE = {"pynng"}
 """Packages whose extension is compiled for the Debian package: see CMakeLists.txt."""
 FROM_DEBIAN = {"cffi", "pycparser"}
 """Packages that are left out, because python3-cffi-backend is enough."""
-UNUSED = {"markdown-it-py", "mdurl", "pygments"}
-"""Packages that are left out, because rich needs them only to show Markdown and source code."""
+UNUSED = {"anyio", "typing-extensions", "markdown-it-py", "mdurl", "pygments"}
+"""Packages that are left out, because only AsyncClient and unused parts of rich need them."""
 UNWANTED_DIRECTORIES = {"_tests", "tests", "_tools", "include"}
 UNWANTED_SUFFIXES = {".pyi", ".typed", ".c", ".h", ".pyx", ".pxd"}
 LIST_HEADER = """\
