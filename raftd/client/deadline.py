@@ -28,6 +28,10 @@ class Deadline:
             raise self.passed()
         return left
 
+    def limit(self, seconds: float) -> float:
+        """Return `seconds`, or the remaining time if that is shorter. Raises TimedOut."""
+        return min(self.left() or seconds, seconds)
+
     def is_within(self, seconds: float) -> bool:
         return self._at is not None and self._at <= time.monotonic() + seconds
 

@@ -24,7 +24,7 @@ from raftd.client.protocol import Reply
 from raftd.client.refusals import explain
 from raftd.client.retries import RETRY_DELAY_S
 from raftd.client.values import LeaseState
-from raftd.errors import Busy, CallFailed, LeaseLost, NoQuorum, OutcomeUnknown
+from raftd.errors import EXPIRED, Busy, CallFailed, LeaseLost, NoQuorum, OutcomeUnknown
 
 REVOKE_TIMEOUT_S = 1.0
 SESSION_TTL_S = 15.0
@@ -106,6 +106,8 @@ class AsyncSession:
         self._is_stale = False
         """The last reply had already expired when it was read, so wait briefly for a newer one."""
         self._is_receiving = False
+        self._had_outage = False
+        """The session had to be resumed, or was not renewed in time."""
 
     @classmethod
     async def open(
@@ -174,6 +176,7 @@ class AsyncSession:
         is_expiring = self._state.until - boot_time() <= self._reserve
         if is_expiring and self.remaining <= self._reserve and self._lost is None:
             self._lost = f"raftd could not keep it alive for {self.ttl - self._reserve:.3g} s"
+            self._had_outage = True
         if self._lost is not None:
             raise SessionLost(self.id, self._lost)
 
@@ -232,6 +235,7 @@ class AsyncSession:
 
     async def _resume(self) -> None:
         """Ask a restarted daemon to resume the same lease. Do not wait for its reply."""
+        self._had_outage = True
         await self._connection.aclose()
         call = calls.session(self.id, request=self._lock_request)
         self._connection = await self._pool.begin(call, self._pool.deadline(self._poll_s))
@@ -249,6 +253,7 @@ class AsyncSession:
         self._is_broken = True
         failure = explain(error, _SESSION.method)
         if isinstance(failure, LeaseLost):
+            self._had_outage |= failure.reason == EXPIRED or self._state.until <= boot_time()
             self._mark_lost(failure.reason)
         elif not isinstance(failure, NoQuorum | OutcomeUnknown | Busy):
             self._mark_lost(str(failure))

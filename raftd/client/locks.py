@@ -13,10 +13,13 @@ import time
 from typing import Self
 
 from raftd.client.calls import LockRequest, text
+from raftd.client.errors import SessionLost
 from raftd.client.leases import POLL_S, AsyncSession
 from raftd.client.pool import Pool
 from raftd.client.protocol import Reply
+from raftd.client.retries import OUTAGE_ERRORS, outage_delay
 from raftd.client.values import Text
+from raftd.errors import Code, Refused
 
 
 def this_process() -> str:
@@ -41,21 +44,31 @@ class AsyncLock(AsyncSession):
         timeout: float | None,
         ttl: float | None = None,
     ) -> Self:
-        """Open a session and acquire the lock.
+        """Open a session and acquire the lock. Queue again if an outage ends the session.
 
         Raises CallFailed, in particular TimedOut if the lock is not free within `wait` seconds."""
-        lock = await cls.open(
-            pool, reserve, timeout, LockRequest(name, this_process(), holders), ttl=ttl
-        )
-        is_held = False
-        try:
-            is_held = await lock.acquire(wait)
-        finally:
-            if not is_held:
-                await lock.aclose()
-        if not is_held:
-            raise pool.deadline(wait, f'lock "{text(name)}"').passed()
-        return lock
+        request, missing = LockRequest(name, this_process(), holders), f'lock "{text(name)}"'
+        deadline, delay_s = pool.deadline(wait, missing), 0.0
+        while True:
+            lock, is_held = None, False
+            try:
+                lock = await cls.open(pool, reserve, timeout, request, ttl=ttl)
+                if is_held := await lock.acquire(0 if deadline.is_within(0) else deadline.left()):
+                    return lock
+                break
+            except Refused as error:  # a restored cluster grants no leases at first
+                if not delay_s or error.code != Code.UNAVAILABLE:
+                    raise
+            except (SessionLost, *OUTAGE_ERRORS):
+                if wait == 0 or not (lock._had_outage if lock else pool.has_connected):  # noqa: SLF001
+                    raise
+                delay_s = outage_delay(delay_s, deadline)
+            finally:
+                if lock is not None and not is_held:
+                    await lock.aclose()
+            await pool.sleep(deadline.limit(delay_s))
+            timeout = deadline.limit(timeout or pool.timeout)
+        raise pool.deadline(wait, missing).passed()
 
     def take_files(self) -> list[int]:
         """Return the file descriptors from the daemon, if `LockRequest.file` requested them."""

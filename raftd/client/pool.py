@@ -10,7 +10,7 @@ import os
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from raftd.client import discovery
 from raftd.client.calls import Call
@@ -55,7 +55,7 @@ class Pool:
         self.locate: Callable[[], str] = partial(discovery.find, node)
         """Returns the socket if none was given. It is called until it succeeds once."""
         self.timeout = timeout
-        self._has_connected = False
+        self.has_connected = False
         self._idle: list[Connection] = []
         self._process = os.getpid()
 
@@ -89,7 +89,7 @@ class Pool:
             except NoAnswer as error:
                 await self._wait_to_retry(error, deadline, changes=False)
 
-    async def begin(self, call: Call[T], deadline: Deadline) -> Connection:
+    async def begin(self, call: Call[Any], deadline: Deadline) -> Connection:
         """Start a streaming call like `stream`, but without retries."""
         connection = await self._connect(deadline)
         await connection.send(call.method, call.parameters, deadline, more=True)
@@ -104,7 +104,7 @@ class Pool:
             await self._idle.pop().aclose()
 
     async def _wait_to_retry(self, error: NoAnswer, deadline: Deadline, *, changes: bool) -> None:
-        has_connected = self._has_connected
+        has_connected = self.has_connected
         await self.sleep(retry_delay(error, deadline, changes=changes, has_connected=has_connected))
         if deadline.is_within(0):
             raise error  # more informative than TimedOut
@@ -121,5 +121,5 @@ class Pool:
             await connection.aclose()
         self._path = self._path or self.locate()
         connection = await self._network.connect(self._path, deadline)
-        self._has_connected = True
+        self.has_connected = True
         return connection

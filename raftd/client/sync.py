@@ -208,8 +208,8 @@ class Client:
         holders; all programs must pass the same number.
 
         Raises TimedOut if the lock is not acquired within `wait` seconds. With `wait=0`, that
-        happens if the lock is not free now. Without `wait`, this method waits indefinitely. For the
-        other arguments, see `session`.
+        happens if the lock is not free now. Without `wait`, this method waits indefinitely, even
+        during an outage. For the other arguments, see `session`.
         """
         return Lock(run(AsyncLock.take(self._pool, name, holders, wait, reserve, timeout, ttl)))
 
@@ -227,7 +227,7 @@ class Client:
 class Watch:
     """An endless iterator over changes, which delivers each revision once and in order.
 
-    After a lost connection, the watch resumes after the last change that it delivered. If the
+    After an outage of any length, the watch resumes after the last change that it delivered. If the
     history that it needs has been trimmed in the meantime, the next Change is a resync. The watch
     uses its own connection, which is closed when the `with` block exits.
     """
@@ -236,12 +236,16 @@ class Watch:
         self._watch = watch
 
     def __next__(self) -> Change:
-        return run(anext(self._watch))
+        try:
+            return run(anext(self._watch))
+        except StopAsyncIteration:
+            raise StopIteration from None
 
     def __iter__(self) -> Self:
         return self
 
     def close(self) -> None:
+        """End the watch. An iteration in another thread stops within a second."""
         run(self._watch.aclose())
 
     def __enter__(self) -> Self:

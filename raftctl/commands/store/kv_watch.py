@@ -14,8 +14,12 @@ from raftctl.parsing import arguments
 from raftctl.parsing.completion import complete_keys
 from raftctl.parsing.options import Command, pass_session
 from raftd.client import calls, errors
-from raftd.client.sync import Client
+from raftd.client.blocking import BlockingNetwork
+from raftd.client.pool import Pool
+from raftd.client.position import Position
+from raftd.client.sync import Watch
 from raftd.client.values import Change, Event
+from raftd.client.watching import AsyncWatch
 from raftd.errors import CallFailed
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
@@ -55,7 +59,7 @@ def watch(
     """Watch KEY, and print changes or run a command for each.
 
     The watch runs until you press Ctrl-C. A KEY that ends with / selects all keys with that prefix.
-    Each change is reported once and in order, even if the node restarts.
+    Each change is reported once and in order. If the node stops, the watch waits for it to return.
 
     If changes were trimmed from the history before the watch could read them, it prints a "trimmed"
     line, followed by all existing keys marked "current". Any key that is not listed has been
@@ -69,9 +73,14 @@ def watch(
     """
     name = arguments.argument(key, "KEY", base64=base64)
     after = None if first is None else first - 1
-    client = Client(discovery.find(session.node, session.socket), timeout=session.seconds)
+    path = discovery.find(session.node, session.socket)
+    position = Position(name, prefix=prefix or name.endswith(b"/"), after=after, current=False)
+    changes = AsyncWatch(Pool(BlockingNetwork(), path, None, session.seconds), position, None)
+    changes.on_outage = lambda error: click.echo(
+        f"raftctl: waiting for the node: {clean(str(error))}", err=True
+    )
     try:
-        for change in client.watch(name, prefix=prefix or name.endswith(b"/"), after=after):
+        for change in Watch(changes):
             events = change.events
             if change.resync:
                 events = _after_trimming(name, change, for_command=bool(command))

@@ -18,6 +18,7 @@ from raftd.client.sync import Client
 from tests.support.daemons.cluster import Cluster
 from tests.support.daemons.commands import raftd
 from tests.support.daemons.restoring import digest
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.system
 
@@ -121,3 +122,21 @@ def test_a_command_that_does_not_exist_ends_the_watch(socket: Path) -> None:
     first, *_ = write(socket)
     with watching(socket, "app/mode", "--from", first, "--", "no-such-command") as run:
         assert run.wait(20) == 2
+
+
+def test_it_waits_for_its_node_and_reports_each_outage_once(capfd):
+    def waits() -> int:
+        return capfd.readouterr().err.count("raftctl: waiting for the node: no raftd at")
+
+    with Cluster(1).start() as cluster:
+        node = cluster["node1"]
+        with watching(node.socket, "other", "--from", "1", "--timeout", "1") as run:
+            for _ in range(2):
+                cluster.start()
+                revision = write(node.socket)[1]
+                assert lines(run, 1)[0].split()[0] == revision
+                assert not waits()
+                node.stop()
+                assert wait_until(waits, "it reports the outage") == 1
+            run.send_signal(signal.SIGINT)
+            assert run.wait(20) == 0

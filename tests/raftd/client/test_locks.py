@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from raftd.client import Client, Compare, SessionLost, TimedOut
+from raftd.client import Client, Compare, NoQuorum, Refused, SessionLost, TimedOut
 from tests.raftd.client.answers import base64
 from tests.raftd.client.test_leases import Clock, clock, held
-from tests.support.fake_daemon import FakeDaemon, Stream
+from tests.support.fake_daemon import Error, FakeDaemon, Stream
 
 __all__ = ["clock"]
 
@@ -85,3 +85,16 @@ def test_a_transaction_compares_a_token(client: Client, daemon: FakeDaemon) -> N
     daemon.answers["Txn"] = {"succeeded": True, "revision": 9, "failed": [], "results": []}
     client.txn([Compare("backup", held=9)])
     assert daemon.asked("Txn")[0]["compare"] == [{"key": base64("backup"), "is": "=", "held": 9}]
+
+
+def test_only_a_program_that_waits_outlasts_a_restore(client: Client, daemon: FakeDaemon) -> None:
+    outage = Error("io.raftd.Leases.NoQuorum", {"reason": "no leader"})
+    restored = Error("io.raftd.Leases.Refused", {"reason": "not yet", "code": "unavailable"})
+    answers = iter([outage, restored, outage, restored, Stream([has_token(9)])])
+    daemon.answers["Session"] = lambda _: next(answers)
+    with pytest.raises(NoQuorum):
+        client.lock("backup", wait=0)
+    with pytest.raises(Refused):  # a removed node reports the same code
+        client.lock("backup")
+    with client.lock("backup") as lock:
+        assert lock.token == 9

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import pytest
 
-from raftd.client import Client, Event, Refused, TimedOut
+from raftd.client import Client, Event, NoDaemon, Refused, TimedOut
 from tests.raftd.client.answers import base64, change, event, item, keys
 from tests.support.fake_daemon import Error, FakeDaemon, Stream
+from tests.support.waiting import PATIENCE_S, wait_until
 
 TRIMMED = Error("io.raftd.KV.Trimmed", {"first": 50})
 
@@ -108,3 +110,33 @@ def test_other_errors_reach_the_program(client: Client, daemon: FakeDaemon) -> N
     daemon.answers["Watch"] = Error("io.raftd.KV.Refused", {"reason": "not yet"})
     with client.watch("k", after=1) as changes, pytest.raises(Refused, match="not yet"):
         next(changes)
+
+
+NO_QUORUM = Error("io.raftd.KV.NoQuorum", {"reason": "no leader"})
+
+
+def test_a_resync_starts_again_if_an_outage_outlasts_its_revision(client, daemon) -> None:
+    pages = iter([keys(40, item("a"), more=True), NO_QUORUM, TRIMMED, keys(60, item("b"))])
+    daemon.answers["Range"] = lambda _: next(pages)
+    with client.watch("", prefix=True, current=True) as changes:
+        assert [each.key for each in next(changes).events] == ["b"]
+
+
+@pytest.mark.parametrize("answer", [Stream([]), NO_QUORUM], ids=["idle", "outage"])
+def test_another_thread_can_end_a_watch(client, daemon, answer) -> None:
+    daemon.answers["Watch"] = answer
+    changes = client.watch("k", after=1, timeout=PATIENCE_S)
+    with ThreadPoolExecutor() as threads:
+        delivered = threads.submit(lambda: [*iter(lambda: next(changes, None), None)])
+        wait_until(lambda: daemon.asked("Watch"), "the watch has started")
+        changes.close()
+        assert delivered.result() == []
+
+
+@pytest.mark.system
+def test_a_first_connection_is_not_retried(make_client, tmp_path) -> None:
+    with make_client(tmp_path / "missing") as client:
+        with pytest.raises(NoDaemon):
+            next(client.watch("k"))
+        with pytest.raises(NoDaemon):
+            client.lock("k")
