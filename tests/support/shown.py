@@ -1,6 +1,7 @@
 """`is_as_shown`: compares the output of a command with an example in the manual."""
 
 import re
+from pathlib import Path
 
 _VARYING = [
     (re.compile(pattern), name)
@@ -19,6 +20,11 @@ _VARYING = [
         (r"[ \n]+", " "),
     )
 ]
+
+
+def python_examples(page: Path) -> list[tuple[str, str, str]]:
+    """Return each program on the page, with the command that runs it and its output."""
+    return re.findall(r"```python\n([^`]*)```\s+```console\n\$ (.*)\n([^`]*)```", page.read_text())
 
 
 def is_as_shown(output: str, shown: str) -> bool:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.hosts.package.machine import Machine
+from tests.support.paths import REPOSITORY
+from tests.support.shown import is_as_shown, python_examples
 
 SYNCHRONOUS = """
 from raftd.client import Client
@@ -40,6 +42,13 @@ def test_programs_reach_the_daemon_beside_them(both: Machine) -> None:
         "python3", "-c", "import sys, raftd.client as c; c.Client; print(*sys.modules)"
     )
     assert not {"anyio", "trio", "msgspec", "pynng"} & set(loaded.split())
+
+
+@pytest.mark.long
+def test_the_examples_of_the_manual_work(both: Machine) -> None:
+    for program, command, shown in python_examples(REPOSITORY / "docs/store/python.md"):
+        done = both.run(*command.split()[:-1], "-c", program, check=False)
+        assert is_as_shown(done.stdout, shown), done.stderr
 
 
 def test_neither_package_needs_the_other(both: Machine) -> None:
