@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/clientv3"
+	"go.etcd.io/etcd/clientv3/concurrency"
 	"go.etcd.io/etcd/pkg/transport"
 )
 
@@ -47,7 +48,7 @@ func dial(target string, number int) (session, error) {
 }
 
 func (e *etcd) call(operation, key string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), *timeout)
 	defer cancel()
 	var err error
 	switch operation {
@@ -56,10 +57,30 @@ func (e *etcd) call(operation, key string) error {
 	case "txn":
 		free := clientv3.Compare(clientv3.CreateRevision("lock"), "=", 0)
 		_, err = e.client.Txn(ctx).If(free).Then(clientv3.OpPut(key, value)).Commit()
+	case "list":
+		_, err = e.client.Get(ctx, "key", clientv3.WithPrefix())
+	case "page":
+		_, err = e.client.Get(ctx, "key", clientv3.WithPrefix(), clientv3.WithLimit(500))
+	case "mutex":
+		err = e.lockOnce(ctx, "mutex/"+key)
 	default:
 		_, err = e.client.Put(ctx, key, value)
 	}
 	return err
+}
+
+// lockOnce acquires and releases a mutex in a new session.
+func (e *etcd) lockOnce(ctx context.Context, name string) error {
+	session, err := concurrency.NewSession(e.client)
+	if err != nil {
+		return err
+	}
+	defer session.Close()
+	mutex := concurrency.NewMutex(session, name)
+	if err := mutex.Lock(ctx); err != nil {
+		return err
+	}
+	return mutex.Unlock(context.Background())
 }
 
 // watch returns when the server has confirmed it.

@@ -37,13 +37,14 @@ type session interface {
 
 var (
 	target      = flag.String("target", "", "the node: a socket's path or HOST:PORT; of several, with commas between, connections take turns")
-	operation   = flag.String("operation", "put", "put, get, or txn, which puts a key if another one does not exist")
+	operation   = flag.String("operation", "put", "put, get, or txn, which puts a key if another one does not exist; for etcd also list, page or mutex")
 	clients     = flag.Int("clients", 1, "connections with one call in flight each")
 	pipeline    = flag.Int("pipeline", 0, "instead: calls in flight on one connection")
 	size        = flag.Int("size", 128, "bytes of a value")
 	keys        = flag.Uint64("keys", 10000, "different keys")
 	warm        = flag.Duration("warm", 300*time.Millisecond, "before the measurement")
 	duration    = flag.Duration("duration", 2*time.Second, "of the measurement")
+	timeout     = flag.Duration("timeout", 10*time.Second, "of a call (etcd)")
 	connections = flag.Int("connections", 0, "clients share this many (etcd)")
 	operations  = flag.Uint64("operations", 0, "this many calls, on one key after the other; -duration is the most they may take")
 	watchers    = flag.Int("watchers", 0, "connections that watch all keys; a put of the only client ends when all have seen it")

@@ -1,7 +1,8 @@
 """`python -m tests.bench.stress`: holds a 2.4 s lease at each of three nodes, under each load.
 
 All three nodes use TLS, and share a disk that is healthy, slow, frozen or uncached. Each load goes
-to one node: alternately the leader and a follower. Exits with status 1 if a lease was lost.
+to one node: alternately the leader and a follower. overload.py then measures how the rate falls
+under a growing load. Exits with status 1 if a lease was lost.
 """
 
 import argparse
@@ -13,16 +14,18 @@ import time
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-from tests.bench.stress import loads, timed_raftd
+from tests.bench import generator
+from tests.bench.stress import loads, overload, timed_raftd
 from tests.bench.stress.disks import CONDITIONS, Disk
+from tests.bench.stress.light import LightClient
 from tests.bench.systems import Raftd
 from tests.raftd.etcd.clients import with_ports
 from tests.support.daemons.holder import Holder
 from tests.support.waiting import WaitTimeout, wait_until
 
 TURN_GOAL_S = 0.25
-ROW = "{:<19}{:<10}{:<10}{:>10}{:>8}{:>14}{:>13}{:>6}"
-HEAD = "LOAD", "DISK", "NODE", "RESPONSES", "ERRORS", "LONGEST TURN", "LONGEST GAP", "LOST"
+ROW = "{:<19}{:<10}{:<10}{:>10}{:>8}{:>14}{:>13}{:>6}  {}"
+HEAD = "LOAD", "DISK", "NODE", "OK/S", "ERRORS", "LONGEST TURN", "LONGEST GAP", "LOST"
 
 
 class Stage(ExitStack):
@@ -53,7 +56,7 @@ class Stage(ExitStack):
         number = (self.cluster.leader() + (not at_leader)) % len(self.turns)
         for turn, holder in zip(self.turns, self.holders, strict=True):
             turn[0] = holder.longest_gap_s = holder.losses = 0
-        with getattr(self.disk, condition)():
+        with LightClient(self.cluster.nodes[number]) as light, getattr(self.disk, condition)():
             _, responses, errors = zip(
                 *loads.run(self.cluster.nodes[number], seconds, load), strict=True
             )
@@ -74,7 +77,8 @@ class Stage(ExitStack):
         turn = max(each[0] for each in self.turns)
         gap = max(each.longest_gap_s for each in self.holders)
         lost = sum(each.losses for each in self.holders)
-        figures = sum(responses), sum(errors), f"{turn:.2f} s", f"{gap:.2f} s", lost
+        rate = (sum(responses) - sum(errors)) / seconds
+        figures = f"{rate:.1f}", sum(errors), f"{turn:.2f} s", f"{gap:.2f} s", lost, light
         print(
             ROW.format(load, condition, "leader" if at_leader else "follower", *figures), flush=True
         )
@@ -85,7 +89,7 @@ class Stage(ExitStack):
 
 def main():
     parser = argparse.ArgumentParser(prog="bench-stress", description=__doc__)
-    known = [*loads.LOADS, *CONDITIONS]
+    known = [*loads.LOADS, *CONDITIONS, "overload"]
     parser.add_argument("--only", default="", metavar="NAME,…", help=", ".join(known))
     parser.add_argument("--seconds", type=float, default=15, help="for each row (15)")
     parser.add_argument("--directory", default="/var/tmp", help="for the image of the disk")
@@ -96,9 +100,21 @@ def main():
         parser.error(f"there is no {unknown.pop()!r}; there are {', '.join(known)}")
     if os.geteuid() != 0:
         parser.error("run this as root, because it mounts and freezes a file system")
+    lost = 0 if only == ["overload"] else run_loads(options, only, known)
+    if not only or "overload" in only:
+        try:
+            lost += overload.measure(options.directory, options.source, options.seconds / 2)
+        except generator.Failed as error:
+            print(f"The rates under overload are missing: {error}")
+    print(f"{lost} leases lost in total.")
+    return 1 if lost else 0
+
+
+def run_loads(options, only, known):
+    """Print the results, and return the number of lost leases."""
     with Stage() as stage:
         stage.start(options.directory, options.source)
-        print(ROW.format(*HEAD))
+        print(ROW.format(*HEAD, "LIGHT GET: P50, MAX"))
         began, rows = time.monotonic(), []
         for load in [each for each in only if each in loads.LOADS] or loads.LOADS:
             for disk in [each for each in only if each in CONDITIONS] or CONDITIONS:
@@ -110,7 +126,7 @@ def main():
         f" without a renewal: {max(gaps):.2f} s. Longest turn: {max(turns):.2f} s, and above"
         f" {TURN_GOAL_S} s in {sum(each > TURN_GOAL_S for each in turns)} of {len(turns)} rows."
     )
-    return 1 if any(lost) else 0
+    return sum(lost)
 
 
 if __name__ == "__main__":
