@@ -17,7 +17,7 @@ Modules by job:
     Access        admission (TLS and the client list), callers (tokens), auth (logins),
                   attempts (rate limit for passwords)
     Keys          kv (handlers), operations (requests), responses, fast_path,
-                  streaming (responses too large for memory)
+                  streaming (responses too large for memory), page_queue (their order)
     Watches       watch, events
     Leases        leases, locks (the Lock and Election services), lock_guard
     Monitoring    cluster (members and status), health, metrics

@@ -22,6 +22,7 @@ from raftd.api.metrics.requests import OK
 from raftd.etcd import status
 from raftd.etcd.messages import Message
 from raftd.etcd.method import Kind, Method
+from raftd.etcd.page_queue import Ticket
 from raftd.etcd.port_interface import PortInterface
 from raftd.etcd.status import Failure, Grpc, Status, invalid, status_of
 from raftd.http.exchange import NO_MEMORY, Exchange
@@ -61,12 +62,15 @@ class Call(ABC):
     another node, so it keeps its place in a lock queue."""
     on_done: Callable[[], object] | None = None
     """Releases the call's share of the `Gate`. None if the call holds none."""
+    ticket: Ticket
+    """Set only while a large response is streamed."""
 
     def __init__(
         self, port: PortInterface[Call], exchange: Exchange, method: Method, caller: Caller
     ) -> None:
         self.port = port
         self.api = port.api
+        self.arrived = port.scheduler.now
         self.exchange = exchange
         exchange.is_stream = method.kind is Kind.STREAM
         self.method = method

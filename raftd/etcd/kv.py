@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from typing import cast
 
 from raftd.errors import CallFailed, Code
 from raftd.etcd import lock_guard, responses
@@ -24,23 +25,28 @@ def get_range(call: Call, request: Message) -> None:
 
 
 def read(call: Call, select: Select, *, stale: bool = False) -> None:
+    if select.max_created and lock_guard.applies_to(select):
+        both = Transaction((), (select, lock_guard.own_key(select)))
+        _transact(call, both, partial(_guard, select), stale=stale)
+        return
     answer = call.api.intervals.select(
         select, stale=stale, caller=call.caller, timeout=call.timeout
     )
-    is_guarded = select.max_created and lock_guard.applies_to(select)
-    call.answer(answer, partial(_guard, select) if is_guarded else _reply_range)
+    call.answer(answer, _reply_range)
 
 
 def _reply_range(call: Call, found: Found) -> None:
     responses.reply(call, Select, found)
 
 
-def _guard(select: Select, call: Call, found: Found) -> None:
+def _guard(select: Select, call: Call, done: Transacted) -> None:
+    found, own = cast("tuple[Found, Found]", done.results)
+
     async def check() -> None:
         await lock_guard.check(call, select)
         _reply_range(call, found)
 
-    if found.items:
+    if found.items or found.listing or own.items or select.max_created >= done.revision:
         _reply_range(call, found)
     else:
         call.spawn(check)

@@ -1,8 +1,8 @@
 """Prevents a client from taking a lock if its lease expired while it was waiting.
 
 `etcdctl lock` 3.4, and `elect` in all versions, do not check their own key again after waiting.
-Their last query asks for the newest key under NAME/ that is older than their own. If there is none,
-`check` verifies that their own key still exists.
+Their last query asks for the newest key under NAME/ that is older than their own. The node reads
+their `own_key` in the same query, and calls `check` if neither key exists.
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ from raftd.etcd.call import Call
 from raftd.etcd.status import Failure
 from raftd.state_machine.kv.commands import Select
 from raftd.state_machine.kv.locks import key_of
-from raftd.state_machine.kv.queries import Item
 
 
 def queue_of(name: bytes) -> tuple[bytes, bytes]:
@@ -30,22 +29,26 @@ def applies_to(select: Select) -> bool:
     return 1 < created < 2**63 and select == predecessor(select.key[:-1], created)
 
 
+def own_key(select: Select, revision: int = 0) -> Select:
+    """Return the query for the key of the waiter that has sent `select`."""
+    created = select.max_created + 1
+    return Select(
+        select.key,
+        select.end,
+        1,
+        revision,
+        keys_only=True,
+        min_created=created,
+        max_created=created,
+    )
+
+
 async def check(call: Call, select: Select) -> None:
-    """Raise Failure if the waiter's own key is gone. Unrelated queries of the same shape pass."""
-    name, created = select.key[:-1], select.max_created + 1
-
-    async def own(revision: int) -> tuple[Item, ...]:
-        wanted = Select(
-            *queue_of(name), 1, revision, keys_only=True, min_created=created, max_created=created
-        )
-        store = call.api.intervals
-        found = await store.select(wanted, stale=True, caller=call.caller, timeout=call.timeout)
-        return found.items
-
-    if created > call.api.intervals.revision or await own(0):
-        return
+    """Raise Failure if the missing key was a waiter's. Unrelated queries of the same shape pass."""
+    wanted, store = own_key(select, select.max_created + 1), call.api.intervals
     try:
-        is_lost = any(item.key == key_of(name, item.lease) for item in await own(created))
+        found = await store.select(wanted, stale=True, caller=call.caller, timeout=call.timeout)
+        is_lost = any(item.key == key_of(select.key[:-1], item.lease) for item in found.items)
     except CallFailed as error:
         if error.code != Code.TRIMMED:
             raise

@@ -23,6 +23,7 @@ from raftd.etcd.gate import Gate
 from raftd.etcd.gateway import JSON, JsonCall
 from raftd.etcd.grpc import CONTENT_TYPE, GrpcCall
 from raftd.etcd.messages import Message, pb
+from raftd.etcd.page_queue import PageQueue
 from raftd.etcd.status import Grpc, Status
 from raftd.http.exchange import Exchange
 from raftd.http.http2 import Http2
@@ -57,6 +58,7 @@ class Port:
         self.wakeups = WakeQueue(scheduler)
         """Spreads mass wake-ups and cancellations of tasks over several turns of the event loop."""
         self.gate = Gate(scheduler)
+        self.pages = PageQueue()
         self.encoding = trio.Lock()
         """Held while a large response is encoded in memory, to allow only one at a time."""
         self.is_stopping = False

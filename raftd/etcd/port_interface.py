@@ -17,6 +17,7 @@ from raftd.api.auth.logins import Login
 from raftd.etcd.admission import Admission
 from raftd.etcd.attempts import LoginLimiter, LoginSource
 from raftd.etcd.messages import Message
+from raftd.etcd.page_queue import PageQueue
 from raftd.http.connection import Connection
 from raftd.scheduler.scheduler import Scheduler
 from raftd.scheduler.wake_queue import WakeQueue
@@ -45,6 +46,7 @@ class PortInterface(Protocol[Call_contra]):
     timeout: float
     wakeups: WakeQueue
     encoding: trio.Lock
+    pages: PageQueue
     is_stopping: bool
     version: str
     admission: Admission

@@ -123,7 +123,8 @@ async def _reply_large(
     try:
         if listings := _listings(result):
             streaming.hold(call, listings)
-            await streaming.send(call, await make(header))
+            with call.port.pages.response(call.caller.reader.owner, call.arrived) as call.ticket:
+                await streaming.send(call, await make(header))
         else:
             await _reply_from_memory(call, partial(make, header))
     except Failure as error:

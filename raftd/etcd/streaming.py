@@ -3,6 +3,7 @@
 The store returns a `Listing` instead of the items, which fixes their versions and their order. Each
 page of items is read, encoded and sent only when the client has room for it. No transaction of
 SQLite stays open in between, so a slow client holds only its listing and about two pages.
+page_queue.py decides which response is next.
 
 gRPC puts the length before a message, so the store first measures all pages for it.
 A response that cannot be completed ends with an error, and never looks like a shorter list.
@@ -102,10 +103,14 @@ class Deferred:
 
         `take` returns False if it is out of memory. The page is then dropped and read again later,
         because no budget would account for it in the meantime."""
-        start, keys, retries = 0, _PAGE_KEYS, 0
+        call, start, keys, retries = self._call, 0, _PAGE_KEYS, 0
         while start < self._count:
-            page = await self._read(slice(start, start + keys), size_only)
-            taken = page.count if page is not None and take(page, start) else 0
+            await call.room()
+            async with call.port.pages.page(call.ticket):
+                if not call.exchange.has_room:
+                    continue  # other responses have used it up
+                page = await self._read(slice(start, start + keys), size_only)
+                taken = page.count if page is not None and take(page, start) else 0
             del page
             if taken:
                 start, keys, retries = start + taken, min(2 * taken, _PAGE_KEYS), 0
@@ -125,7 +130,6 @@ class Deferred:
                 size_only=size_only,
                 caller=call.caller,
                 timeout=call.timeout,
-                recipient=call.exchange,
             )
         except errors.Busy:
             return None

@@ -55,3 +55,20 @@ class Turns(Generic[T]):
         if processes:
             self._users[uid] = processes
         return connection
+
+    def take_more(self, owner: Owner, most: int) -> list[T]:
+        """Remove and return up to `most` items of `owner`, out of turn."""
+        processes = self._users.get(owner.uid, OrderedDict())
+        items = processes.get(owner.pid, OrderedDict())
+        taken = [items.popitem(last=False)[0] for _ in range(min(most, len(items)))]
+        if not items:
+            processes.pop(owner.pid, None)
+        if not processes:
+            self._users.pop(owner.uid, None)
+        return taken
+
+    def put_back(self, items: list[T]) -> None:
+        """Queue `items` before the other items of their owner."""
+        for item in reversed(items):
+            self.add(item)
+            self._users[item.owner.uid][item.owner.pid].move_to_end(item, last=False)

@@ -151,19 +151,16 @@ class SqliteState:
 
     def read(self, query: bytes) -> bytes:
         """Run `query` in any thread. Raises ValueError if it is invalid."""
-        batches = self._batches
-        try:
-            self.flush()
-        except StateError:  # reads also work on a full disk
-            with batches.lock, self._os_errors:
-                if batches.unflushed:
-                    return batches.query(query)
-        return self._read_flushed([query])[0]
+        return self.read_several([query], quick=False)[0]
 
-    def read_several(self, queries: Sequence[bytes]) -> list[bytes]:
-        """Unflushed entries are read from the writing connection, which saves a commit."""
-        batches = self._batches
-        if batches.unflushed:
+    def read_several(self, queries: Sequence[bytes], *, quick: bool) -> list[bytes]:
+        """Quick queries read unflushed entries on the writing connection, which saves a commit."""
+        batches, uses_writer = self._batches, True
+        if not quick:
+            with suppress(StateError):  # reads also work on a full disk
+                self.flush()
+                uses_writer = False
+        if uses_writer and batches.unflushed:
             with batches.lock, self._os_errors:
                 if batches.unflushed:
                     return first_answers(map(batches.query, queries))
@@ -177,9 +174,6 @@ class SqliteState:
         ):
             index, _ = database.position(connection)
             return first_answers(self._tables.query(cursor, each, index) for each in queries)
-
-    def is_quick(self, query: bytes) -> bool:
-        return self._tables.is_quick(query)
 
     def wants_checkpoint(self, phase: float = 0.0) -> bool:
         lead = int(phase * CHECKPOINT_BYTES)

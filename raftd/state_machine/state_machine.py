@@ -137,13 +137,9 @@ class StateMachine(Protocol):
         """Answer a query from the state after some batch. Raises ValueError if it is invalid."""
         ...
 
-    def read_several(self, queries: Sequence[bytes]) -> list[bytes]:
-        """Answer the first of these quick queries, at least one, at less cost than `read`. The time
-        and the size of the results decide how many."""
-        ...
-
-    def is_quick(self, query: bytes) -> bool:
-        """Return whether `query` is a single lookup, which is cheaper than using a thread."""
+    def read_several(self, queries: Sequence[bytes], *, quick: bool) -> list[bytes]:
+        """Answer the first of these queries, at least one, at less cost than `read`. The time and
+        the size of the results decide how many. Only `quick` ones may delay `apply`."""
         ...
 
     def reading(self) -> AbstractContextManager[None]:

@@ -82,10 +82,6 @@ class Tables(Protocol):
         """
         ...
 
-    def is_quick(self, query: bytes) -> bool:
-        """Return whether `query` is a single lookup, which the event loop may run itself."""
-        ...
-
     def describe(self, body: bytes) -> str:
         """Describe the command in one line of printable characters."""
         ...

@@ -3,7 +3,7 @@
 from raftd.state_machine.kv import queries
 from tests.simulation.violation import Violation
 
-_IN_MEMORY = {"is_quick", "knows", "describe", "wants_checkpoint", "interrupt"}
+_IN_MEMORY = {"knows", "describe", "wants_checkpoint", "interrupt"}
 _DIRECT_LEASES = queries.encode(queries.DirectLeases())
 
 

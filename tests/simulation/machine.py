@@ -107,7 +107,7 @@ class Machine:
     def read(self, query: bytes) -> bytes:
         return self._tables.query(self._cursor, query, self.last_applied)
 
-    def read_several(self, queries):
+    def read_several(self, queries, *, quick):
         return [*map(self.read, queries)]
 
     @property
@@ -116,9 +116,6 @@ class Machine:
 
     read_now = read
     reading = nullcontext
-
-    def is_quick(self, query: bytes) -> bool:
-        return self._tables.is_quick(query)
 
     def keep(self, context: bytes) -> None:
         self.context = context

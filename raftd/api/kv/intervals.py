@@ -24,7 +24,7 @@ from raftd.api.kv.watches import READ_TIMEOUT, Watch, Watches, reader_of
 from raftd.errors import Code
 from raftd.node.node import Node
 from raftd.node.requests.lanes import Floor
-from raftd.scheduler.future import Future, Recipient
+from raftd.scheduler.future import Future
 from raftd.state_machine import features
 from raftd.state_machine.kv import compaction, transacting
 from raftd.state_machine.kv.commands import (
@@ -99,11 +99,9 @@ class Intervals:
         size_only: bool = False,
         caller: Caller,
         timeout: float,
-        recipient: Recipient | None = None,
     ) -> Found | Measured:
         """Return the items at the first of these `positions` in the listing of a large result, or
-        only their size. The read waits until `recipient` has room. The caller's rights were
-        checked when `found` was read.
+        only their size. The caller's rights were checked when `found` was read.
 
         Raises Trimmed if a listed version has left the history meanwhile."""
         listing = found.listing
@@ -114,7 +112,7 @@ class Intervals:
             stale=True,
             timeout=timeout,
             reader=caller.reader,
-            floor=Floor(found.revision, recipient=recipient),
+            floor=Floor(found.revision),
         )
         page: Found | Measured = decode_answer(answer)
         return page

@@ -57,6 +57,8 @@ _CHANGES = Reader(Lane.CHANGES)
 
 Page = tuple[int, list[Encoded]]
 """The last revision that was searched, and the changes up to that revision."""
+_Reading = tuple[Future[Page], trio.CancelScope, dict[Signal, None]]
+"""A page that is being read, and the watchers that wait for it."""
 
 
 def reader_of(caller: Caller) -> Reader:
@@ -70,8 +72,7 @@ class Watches:
         self.reporting: dict[Watch, None] = {}
         """Watchers that have asked for their progress."""
         self._revisions = Revisions()
-        self._pages: dict[tuple[Following, Encode], tuple[Future[Page], list[Signal]]] = {}
-        """The pages that are being read, each with the watchers that wait for it."""
+        self._pages: dict[tuple[Following, Encode], _Reading] = {}
         self._encoding = ThreadLimit(node.core.scheduler, 1)
         self.wakeups = WakeQueue(node.core.scheduler)
         self._is_polling = False
@@ -110,28 +111,37 @@ class Watches:
         return decode_answer(answer)
 
     async def page(self, query: Following, encode: Encode, reader: Reader) -> Page:
-        """Read and encode a page of changes. Concurrent identical requests share one read. Raises
-        CallFailed."""
+        """Read and encode a page of changes. Concurrent identical requests share one read, which is
+        dropped if all of them are canceled. Raises CallFailed."""
 
-        async def make() -> Page:
+        async def make(scope: trio.CancelScope, waiting: dict[Signal, None]) -> Page:
             try:
-                found: Followed = await self.read(query, reader)
-                if found.rest is None and len(found.events) <= FEW_EVENTS:
-                    return encoded(found)
-                return await self._encoding.in_thread(encoded, found)
+                with scope:
+                    found: Followed = await self.read(query, reader)
+                    if found.rest is None and len(found.events) <= FEW_EVENTS:
+                        return encoded(found)
+                    return await self._encoding.in_thread(encoded, found)
+                return query.after, []  # a watcher that has joined since then asks again
             finally:
-                for each in self._pages.pop((query, encode))[1]:
+                del self._pages[query, encode]
+                for each in waiting:
                     each.set()
 
         def encoded(found: Followed) -> Page:
             return found.last, [self._revisions.encoded(each, encode) for each in changes_in(found)]
 
         if (query, encode) not in self._pages:
-            scheduler = self._node.core.scheduler
-            self._pages[query, encode] = scheduler.in_task(make, failures=(Exception,)), []
-        page, waiting = self._pages[query, encode]
-        waiting.append(is_read := Signal(self.wakeups))
-        await is_read.wait()
+            scope, waiting = trio.CancelScope(), dict[Signal, None]()
+            page = self._node.core.scheduler.in_task(make, scope, waiting, failures=(Exception,))
+            self._pages[query, encode] = page, scope, waiting
+        page, scope, waiting = self._pages[query, encode]
+        waiting[is_read := Signal(self.wakeups)] = None
+        try:
+            await is_read.wait()
+        finally:
+            del waiting[is_read]
+            if not waiting:
+                scope.cancel()
         return await page
 
     def check_position(self, revision: int) -> None:

@@ -1,7 +1,8 @@
 """Queues for queries that need a thread. The `Reader` of a query selects its `Lane`.
 
-Each lane has threads of its own, so no query waits behind one in another lane. Within a lane, users
-take turns, and then the processes of each user.
+A lane has one queue for each `Cost`, and each queue has threads of its own. No query therefore
+waits behind one of another lane or cost. Within a queue, users take turns, and then the processes
+of each user.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ class Lane(IntEnum):
 
 
 THREADS = {Lane.NODE: 1, Lane.CHANGES: 2, Lane.WATCHERS: 1, Lane.CLIENTS: 2}
-"""With two threads, one slow query delays no other. More would only compete with the event loop."""
+"""For each queue. With two, one slow query delays no other. More would slow the event loop."""
 
 
 class Reader(NamedTuple):

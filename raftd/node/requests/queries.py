@@ -7,6 +7,7 @@ client has room for them.
 from __future__ import annotations
 
 import logging
+import math
 from collections import deque
 from collections.abc import Callable
 from contextlib import nullcontext
@@ -19,8 +20,8 @@ from raftd.node.requests.lanes import THREADS, Lane, Reader
 from raftd.scheduler.future import Future
 from raftd.scheduler.time_slice import TimeSlice
 from raftd.scheduler.turns import Turns
+from raftd.state_machine.kv.costs import Cost, cost_of
 from raftd.state_machine.kv.queries import is_range
-from raftd.state_machine.readers import SLICE_BYTES
 from raftd.state_machine.state_machine import StateLost
 
 log = logging.getLogger("raftd.node")
@@ -30,24 +31,36 @@ MAX_IN_PLACE = 512
 MAX_IN_PLACE_BYTES = 2 << 20
 SLICE_READS = 1024
 SLICE_PAGES = 32
-"""The most quick reads, or pages of keys, that a thread takes at a time."""
+"""The most quick reads, or other reads, that a thread takes at a time."""
+LATE = 0.9
+"""A read that has waited for this share of its time moves to the end of its queue, once. In a long
+queue, every read would otherwise start just before its timeout, and none would succeed."""
 
 Answers = list[bytes | Exception]
 
 
 class Read(Future[bytes]):
-    __slots__ = ("deadline", "early", "index", "lane", "owner", "query", "stale")
+    __slots__ = ("cost", "deadline", "early", "index", "lane", "late_at", "owner", "query", "stale")
 
     def __init__(self, query: bytes, deadline: float, stale: bool, reader: Reader) -> None:
         super().__init__()
         self.query = query
-        self.deadline = deadline
+        self.cost = cost_of(query)
+        self.deadline = self.late_at = deadline
         self.stale = stale
         self.lane, self.owner = reader
         self.index = 0
         """The entry that must be applied before the answer, or 0 if that is not known yet."""
         self.early: tuple[int, Future[bytes]] | None = None
         """If the query started before its read index was known: the applied index, the result."""
+
+
+class _Queue(Turns[Read]):
+    """Reads that need a thread."""
+
+    def __init__(self, threads: int) -> None:
+        super().__init__()
+        self.free_threads = threads
 
 
 class Queries:
@@ -60,10 +73,8 @@ class Queries:
         self._waiting = waiting
         self._resumed: list[Read] = []
         """Reads whose clients have room for the answer now."""
-        self._slow: dict[Lane, Turns[Read]] = {lane: Turns() for lane in Lane}
-        """Reads that need a thread."""
-        self._threads = dict.fromkeys(Lane, 0)
-        self._starts = {lane: partial(self._start_threads, lane) for lane in Lane}
+        self._queues = [[_Queue(THREADS[lane]) for _ in Cost] for lane in Lane]
+        self._starts = {x: partial(self._start_threads, x) for lane in self._queues for x in lane}
 
     def answer(self, batch: list[Read]) -> None:
         """Run quick reads immediately, if there are not too many, and the others in a thread."""
@@ -79,7 +90,7 @@ class Queries:
         size, time = 0, TimeSlice()
         for read in filter(self._is_wanted, batch):
             has_room = size < MAX_IN_PLACE_BYTES and not (size and time.is_over())
-            if has_room and self._machine.is_quick(read.query):
+            if has_room and read.cost is Cost.QUICK:
                 size += self._finish(read, self._answer_of(self._machine.read_now, read.query))
             else:
                 self._defer_to_thread(read)
@@ -114,72 +125,84 @@ class Queries:
     # ---- in threads
 
     def _defer_to_thread(self, read: Read) -> None:
-        self._slow[read.lane].add(read)
-        self._scheduler.soon(self._starts[read.lane])
+        queue = self._queues[read.lane][read.cost]
+        read.late_at = LATE * read.deadline + (1 - LATE) * self._scheduler.now
+        queue.add(read)
+        self._scheduler.soon(self._starts[queue])
 
-    def _start_threads(self, lane: Lane) -> None:
-        while self._slow[lane] and self._threads[lane] < THREADS[lane]:
-            self._threads[lane] += 1
-            self._next_slice(lane, [])
+    def _start_threads(self, queue: _Queue) -> None:
+        while queue and queue.free_threads:
+            queue.free_threads -= 1
+            self._next_slice(queue, [])
 
-    def _next_slice(self, lane: Lane, rest: list[Read]) -> None:
-        """Pass the next reads to a thread, until none is left."""
-        if batch := self._take_slow(self._slow[lane], rest):
-            work = self._scheduler.in_thread(self._answers_of, batch)
-            work.when_done(partial(self._has_answers, batch, self._applier.restores))
+    def _next_slice(self, queue: _Queue, rest: list[Read]) -> None:
+        """Pass the rest of the last batch to a thread, or else a new batch, until none is left."""
+        if batch := [*filter(self._is_wanted, rest)] or self._take(queue):
+            extra = self._take_extra(queue, batch)
+            work = self._scheduler.in_thread(self._answers_of, batch + extra)
+            work.when_done(partial(self._has_answers, queue, batch, extra, self._applier.restores))
         else:
-            self._threads[lane] -= 1
+            queue.free_threads += 1
 
-    def _has_answers(self, batch: list[Read], restores: int, work: Future[Answers]) -> None:
+    def _has_answers(
+        self,
+        queue: _Queue,
+        batch: list[Read],
+        extra: list[Read],
+        restores: int,
+        work: Future[Answers],
+    ) -> None:
         # After a restore, they may be from an older state than the reads need.
         answers = work.result() if self._applier.restores == restores else []
-        self._deliver(batch[0].lane, deque(batch), deque(answers))
+        answered = max(0, len(answers) - len(batch))
+        if unanswered := extra[answered:]:
+            queue.put_back(unanswered)
+            self._scheduler.soon(self._starts[queue])
+        self._deliver(queue, deque(batch + extra[:answered]), deque(answers))
 
-    def _deliver(self, lane: Lane, batch: deque[Read], answers: deque[bytes | Exception]) -> None:
+    def _deliver(
+        self, queue: _Queue, batch: deque[Read], answers: deque[bytes | Exception]
+    ) -> None:
         time = TimeSlice()
         while answers:
             self._finish(batch.popleft(), answers.popleft())
             if answers and time.is_over():
-                self._scheduler.next(partial(self._deliver, lane, batch, answers))
+                self._scheduler.next(partial(self._deliver, queue, batch, answers))
                 return
-        self._next_slice(lane, [*batch])
+        self._next_slice(queue, [*batch])
 
-    def _take_slow(self, waiting: Turns[Read], rest: list[Read]) -> list[Read]:
-        """Return the rest of the last batch, or a new batch that does not delay others for long."""
-        if batch := [*filter(self._is_wanted, rest)]:
-            return batch
-        cost = 0
-        while waiting and cost < SLICE_READS:
-            read = waiting.next()
-            if self._is_wanted(read):
+    def _take(self, queue: _Queue) -> list[Read]:
+        """Return a batch that does not delay others for long."""
+        batch, weight, now = [], 0, self._scheduler.now
+        while queue and weight < SLICE_READS:
+            read = queue.next()
+            if read.late_at < now:
+                read.late_at = math.inf
+                queue.add(read)
+            elif self._is_wanted(read):
                 batch.append(read)
-                cost += self._cost(read.query)
+                weight += _weight(read)
         return batch
 
-    def _cost(self, query: bytes) -> int:
-        """Estimate the cost of a query, in units of one quick read. A page of keys is bounded by
-        its size; any other query may take long."""
-        if self._machine.is_quick(query):
-            return 1
-        return SLICE_READS // SLICE_PAGES if is_range(query) else SLICE_READS
+    def _take_extra(self, queue: _Queue, batch: list[Read]) -> list[Read]:
+        """Return more reads of the same client, to run only if the batch leaves time for them.
+
+        Most queries that can take long do not. With one of them in each turn of a busy event loop,
+        the queue would grow although its threads are idle."""
+        if queue.free_threads or _weight(batch[0]) < SLICE_READS:
+            return []
+        return [*filter(self._is_wanted, queue.take_more(batch[0].owner, SLICE_PAGES))]
 
     def _answers_of(self, batch: list[Read]) -> Answers:
         """Answer the first reads, as many as one slice may have."""
-        queries = [read.query for read in batch]
-        if all(map(self._machine.is_quick, queries)):
+        queries, quick = [read.query for read in batch], batch[0].cost is Cost.QUICK
+        if quick or len(batch) > 1:
             try:
-                return [*self._machine.read_several(queries)]
-            except Exception as error:  # only single reads can tell which one has failed
+                return [*self._machine.read_several(queries, quick=quick)]
+            except Exception as error:  # only a single read can tell whether it has failed
                 if len(batch) == 1 or isinstance(error, StateLost):
                     return [error]
-        answers: Answers = []
-        size = 0
-        for read in batch:
-            answers.append(answer := self._answer_of(self._machine.read, read.query))
-            size += 0 if isinstance(answer, Exception) else len(answer)
-            if size >= SLICE_BYTES:
-                break
-        return answers
+        return [self._answer_of(self._machine.read, queries[0])]
 
     def _answer_of(self, read: Callable[[bytes], bytes], query: bytes) -> bytes | Exception:
         try:
@@ -197,6 +220,14 @@ class Queries:
             return 0
         read.set(answer)
         return len(answer)
+
+
+def _weight(read: Read) -> int:
+    """Estimate the work of a read, in units of one quick read. A page of keys is bounded by its
+    size; any other query may take long."""
+    if read.cost is Cost.QUICK:
+        return 1
+    return SLICE_READS // SLICE_PAGES if is_range(read.query) else SLICE_READS
 
 
 def _unreadable(error: Exception) -> Refused:

@@ -22,6 +22,7 @@ from raftd.raft import overlap
 from raftd.raft.pacing import HURRY
 from raftd.scheduler.future import Future
 from raftd.scheduler.sweep import Sweep
+from raftd.state_machine.kv.costs import Cost
 from raftd.state_machine.state_machine import StateLost
 from raftd.wire.client_messages import ReadIndexRequest, ReadIndexResponse
 
@@ -145,7 +146,7 @@ class Reads:
         The result counts only if this node has already applied the read index."""
         applied, core = self._applier.applied_index, self._core
         is_idle = applied == self._state.log.last_index and core.machine_lock.value > 0
-        if read.index or not is_idle or not core.machine.is_quick(read.query):
+        if read.index or not is_idle or read.cost is not Cost.QUICK:
             return
         result: Future[bytes] = Future()
         read.early = applied, result

@@ -16,7 +16,7 @@ import msgspec
 from raftd.scheduler import heap
 
 PLAIN_BYTES = 8 << 20
-"""An answer up to this size is neither packed nor listed."""
+"""A larger answer is packed or listed."""
 PAGE_BYTES = 128 << 10
 
 

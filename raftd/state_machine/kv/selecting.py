@@ -20,7 +20,7 @@ from time import thread_time
 from raftd.errors import Code
 from raftd.state_machine.kv import compaction, listings, transacting
 from raftd.state_machine.kv.changes import CommandRefused, trimmed
-from raftd.state_machine.kv.commands import Decided, Select, Transaction
+from raftd.state_machine.kv.commands import MAX_RANGE, Decided, Select, Transaction
 from raftd.state_machine.kv.intervals import between
 from raftd.state_machine.kv.packing import PLAIN_BYTES
 from raftd.state_machine.kv.queries import (
@@ -54,6 +54,11 @@ _VERSION_THEN = """CASE WHEN head.event <= :at THEN head.event ELSE (
   ) SELECT min(link) FROM chain
 ) END"""
 _DELETED = "deletions AS head CROSS JOIN events AS gone ON gone.id = head.event"
+_RECENTLY_DELETED = """(
+  SELECT key, id AS event, created FROM events WHERE typeof(value) = 'null'
+) AS head"""
+"""Replaces _DELETED shortly after an event. A lock's queue has few keys, but many deleted ones."""
+RECENT_EVENTS = 500
 _SORTED_BY = {
     "version": "events.version",
     "created": "events.created",
@@ -100,7 +105,7 @@ def _answer(
 
 
 class _TooLarge(Exception):
-    """The items of a query have more than PLAIN_BYTES."""
+    """The items of a query need listings."""
 
 
 class _Reader:
@@ -129,12 +134,14 @@ class _Reader:
     def _find(self, search: _Search, wanted: Select) -> Found:
         """Fetch the items. Raises _TooLarge."""
         limit = _limit(wanted, PLAIN_BYTES // ITEM_BYTES + 2)
+        # The items so far are discarded at this size, so a read that may be huge stops early.
+        most = PLAIN_BYTES // 8 if wanted.end and not 0 < wanted.limit <= MAX_RANGE else PLAIN_BYTES
         items: list[Item] = []
         more = False
         for row in search.rows(limit + 1):
             if len(items) == limit:
                 more = True
-            elif self._bytes > PLAIN_BYTES:
+            elif self._bytes > most:
                 raise _TooLarge
             else:
                 self._bytes += len(row[0]) + len(row[1]) + ITEM_BYTES
@@ -182,6 +189,11 @@ class _Search:
         self._arguments = {"key": wanted.key, "end": wanted.end, **self.filters}
         if event is not None:
             self._arguments |= {"at": event, "revision": revision_of(event)}
+        self._is_recent = self._is_past and wanted.end and not self._has_many_later_events()
+
+    def _has_many_later_events(self) -> bool:
+        statement = "SELECT 1 FROM events WHERE id > :at LIMIT 1 OFFSET :limit"
+        return self._execute(statement, RECENT_EVENTS).fetchone() is not None
 
     def count(self) -> int:
         """Count the keys of the interval, ignoring the filters."""
@@ -225,9 +237,10 @@ class _Search:
         """Return the tables, with conditions for their rows, that give one head for each key."""
         if not self._is_past:
             return [("items AS head", self._keys)]
+        deleted, table = (_RECENTLY_DELETED, "head") if self._is_recent else (_DELETED, "gone")
         return [
             ("items AS head", f"{self._keys} AND {_existed('head')}"),
-            (_DELETED, f"{self._keys} AND head.event > :at AND {_existed('gone')}"),
+            (deleted, f"{self._keys} AND head.event > :at AND {_existed(table)}"),
         ]
 
     def _versions(self, columns: str) -> str:

@@ -79,8 +79,6 @@ from raftd.state_machine.kv.transactions import KEY_PROBLEM, MAX_KEY_BYTES, MAX_
 from raftd.state_machine.state_machine import Committed
 
 _TAGS = frozenset(encode(kind.__struct_config__.tag) for kind in get_args(Command | Operation))
-_QUICK = tuple(encode(each)[1:2] for each in (Get(b""), Several(()), Latest(0), DirectLeases()))
-_QUICK_READ_AT = encode(ReadAt(True, ()))[1:3], encode(Recall(True, ()))[1:3]
 
 
 class KeyValueTables:
@@ -117,10 +115,6 @@ class KeyValueTables:
             return packing.encode(self._answer(cursor, wanted, applied_index))
         except CommandRefused as error:
             return encode(Unanswered(error.code, str(error)))
-
-    def is_quick(self, query: bytes) -> bool:
-        """Recognize a quick query by its tag, which follows the array byte in msgpack."""
-        return query[1:2] in _QUICK or query[1:3] in _QUICK_READ_AT
 
     def describe(self, body: bytes) -> str:
         return describe.describe(body)

@@ -1,186 +1,152 @@
-"""Clients cannot use up the event loop or the leader's receivers."""
+"""Slow queries do not delay quick ones, and overload does not make all of them fail."""
 
-from collections import Counter
+from contextlib import suppress
 from random import Random
 
 import pytest
 import trio
 
-from raftd.api.base.access import DAEMON
-from raftd.api.base.poller import Poller
-from raftd.api.kv import watch_index
-from raftd.api.kv.watches import Watches
-from raftd.errors import Busy, NoQuorum
-from raftd.node.requests import dispatch, keep_alives
-from raftd.scheduler.future import Future
-from raftd.scheduler.scheduler import Scheduler
-from raftd.scheduler.turns import Owner
-from raftd.wire.client_messages import KeepAliveRequest, KeepAliveResponse, SessionsRequest
-from tests.raftd.api.elected import ROOT
-from tests.raftd.api.test_leases import leases_of
+from raftd.api.api import Api
+from raftd.api.base.access import Caller
+from raftd.errors import Busy
+from raftd.state_machine.kv.commands import Assign, Condition, Get, Select, Transaction, Txn
+from raftd.state_machine.kv.queries import Following, decode_query
+from tests.raftd.api.test_access import MEMBER, ROOT
 from tests.raftd.node.cluster import running
 
-pytestmark = pytest.mark.usefixtures("autojump_clock")
+PAGE = Select(b"slow/", b"slow0", 1)
+SMALL = Select(b"k", b"l")
+
+
+class Threads:
+    """Each batch takes `turn_s`, and ends with its first query about "slow/" after `slow_s`."""
+
+    def __init__(self, host):
+        self.turn_s, self.slow_s, self.queries = 0, 1, []
+        self.api = Api(host.node, reload=bool)
+        self._plain, host.offload = host.offload, self._offload
+
+    async def _offload(self, function, *args):
+        if getattr(function, "__name__", "") != "_answers_of":
+            return await self._plain(function, *args)
+        answers = []
+        await trio.sleep(self.turn_s)
+        for read in args[0]:
+            self.queries.append(decode_query(read.query))
+            answers += await self._plain(function, [read])
+            if b"slow/" in read.query:
+                await trio.sleep(self.slow_s)
+                break
+        return answers
+
+    def select(self, wanted, **options):
+        return self.api.intervals.select(wanted, stale=False, **ROOT | options)
+
+
+@pytest.fixture
+async def threads(autojump_clock, tmp_path):
+    """A node with a direct lease, which sends all queries to threads."""
+    async with running(tmp_path, 1) as cluster:
+        host = await cluster.leader()
+        made = Threads(host)
+        await host.node.until_feature_level(4)
+        async with made.api.leases.session(**ROOT):
+            assert host.node.applier.has_sessions
+            yield made
+
+
+async def test_reads_of_exact_keys_do_not_wait_behind_lists(threads):
+    api, store, intervals = threads.api, threads.api.store, threads.api.intervals
+    lease = (await api.leases.grant(60_000, **ROOT)).id
+    revision = (await store.put(b"k", b"v", **ROOT)).revision
+    for _ in range(4):
+        threads.select(PAGE)
+        store.range(b"slow/", **ROOT)
+        store.range(b"slow/", revision=revision, **ROOT)
+        store.history(b"slow/", **ROOT)
+        intervals.transact(Transaction((), (Select(b"k"), Transaction((), (), (PAGE,)))), **ROOT)
+        intervals.transact(Transaction((Condition(b"slow/", b"t", "version", "=", 0),), ()), **ROOT)
+    exists = (Condition(b"k", b"", "version", ">", 0),)
+    with trio.fail_after(0.5):
+        assert await store.get(b"k", **ROOT) == await store.get(b"k", revision=revision, **ROOT)
+        assert (await intervals.get_several((b"k",), **ROOT)).rows[0]
+        for option in {"keys_only": True}, {"count_only": True}, {"revision": revision}:
+            assert (await threads.select(Select(b"k", **option))).count == 1
+        for count in 1, 100:
+            gets = (Select(b"k"),) * count
+            assert len((await store.txn(Txn((), (Get(b"k"),) * count), **ROOT)).results) == count
+            for steps in gets, (*gets, Assign(b"k", b"w")):
+                assert (await intervals.transact(Transaction(exists, steps), **ROOT)).succeeded
+        assert await api.remote_leases.time_to_live(lease, keys=False, **ROOT)
+
+
+async def test_a_get_does_not_wait_behind_a_search_for_a_past_version(threads):
+    for _ in range(4):
+        threads.select(Select(b"slow/", revision=1))
+    with trio.fail_after(0.5):
+        assert await threads.api.store.get(b"k", **ROOT) is None
+
+
+async def test_a_busy_event_loop_does_not_limit_the_rate_of_small_queries(threads):
+    """These are the queries of a mutex. With one in each turn, they would take 5 and 10 s."""
+    leases = threads.api.leases
+    lease = (await leases.grant(60_000, **ROOT)).id
+    threads.turn_s = 0.05
+
+    async def contend():
+        await leases.keep_alive(lease, **ROOT)
+        assert (await threads.select(SMALL)).count == 0
+
+    with trio.fail_after(1):
+        async with trio.open_nursery() as nursery:
+            for _ in range(200):
+                nursery.start_soon(contend)
 
 
 @pytest.mark.parametrize("seed", range(3))
-@pytest.mark.parametrize("tasks", [0, 150])
-async def test_a_turn_is_short_whatever_the_work_costs(autojump_clock, scheduler, seed, tasks):
-    dice, poller, wake, finished = Random(seed), Poller(scheduler), trio.Event(), []
-
-    class Source:
-        owner = Owner(0, 0)
-
-        def take_turn(self):
-            autojump_clock.jump(dice.choice([0.0001, 0.002, 0.02]))
-            finished.append(self)
-            return 1
-
-    async def work():
-        await wake.wait()
-        Source().take_turn()
-
-    async def client():
-        await poller.paced(Owner(dice.randrange(3), 0), work())
-
-    for _ in range(tasks):
-        scheduler.in_task(client)
-    await trio.sleep(1)
-    scheduler.next(lambda: [poller.wait_turn(Source()) for _ in range(150)])
-    wake.set()
-    for _ in range(2000):
-        began = trio.current_time()
-        await trio.lowlevel.checkpoint()
-        assert trio.current_time() - began < 0.25
-    assert len(finished) == 150 + tasks
-
-
-async def test_delayed_tasks_exit_when_the_scheduler_fails(autojump_clock):
-    async def work():
-        while True:
-            autojump_clock.jump(1)
-            await trio.lowlevel.checkpoint()
-
-    async def client():
-        await poller.paced(Owner(0, 0), work())
-
-    with pytest.RaisesGroup(ZeroDivisionError, flatten_subgroups=True):
-        async with Scheduler().open() as scheduler:
-            poller = Poller(scheduler)
-            for _ in range(20):
-                scheduler.in_task(client)
-            scheduler.at(trio.current_time() + 50, lambda: 1 / 0)
-            await trio.sleep_forever()
-
-
-@pytest.mark.parametrize("seed", range(3))
-async def test_keep_alives_are_merged_only_before_they_are_sent(scheduler, seed):
-    dice, queue, in_flight, sent = Random(seed), keep_alives.KeepAlives(scheduler), [], Counter()
-
-    async def respond(ids):
-        await trio.sleep(dice.uniform(0.1, 1))
-        in_flight.remove(ids)
-        return KeepAliveResponse(tuple(each for each in ids if each % 2), ())
-
-    def send(ids, timeout):
-        in_flight.append(ids)
-        sent.update(ids)
-        assert len(in_flight) <= 8
-        return scheduler.in_task(respond, ids)
-
-    async def client(lease):
+async def test_users_take_turns_and_each_query_runs_once(threads, seed):
+    dice = Random(seed)
+    wanted = [Select(dice.choice((b"slow/%d", b"k/%d")) % n, b"z") for n in range(40)]
+    answers = [threads.select(each, **MEMBER | {"timeout": 60}) for each in wanted]
+    for _ in range(3):
         await trio.sleep(dice.random())
-        before = sent[lease]
-        with trio.fail_after(2):
-            response = await queue.add("client", send, (lease,), 5)
-        assert sent[lease] > before
-        assert response.gone == ((lease,) if lease % 2 else ())
+        with trio.fail_after(2.1):
+            await threads.select(SMALL)
+    for each in answers:
+        await each
+    assert all(threads.queries.count(each) == 1 for each in wanted)
+
+
+@pytest.mark.parametrize("seed", range(2))
+async def test_four_times_the_capacity_keeps_the_rate(threads, seed):
+    threads.slow_s, capacity = 0.1, 20
+    dice, steady, successes = Random(seed), trio.current_time() + 5, []
+
+    async def call():
+        with suppress(Busy), trio.move_on_after(2):
+            await threads.select(PAGE, timeout=2)
+            successes.append(trio.current_time())
 
     async with trio.open_nursery() as nursery:
-        for _ in range(300):
-            nursery.start_soon(client, dice.randrange(40))
+        while trio.current_time() < steady + 5:
+            nursery.start_soon(call)
+            await trio.sleep(dice.expovariate(4 * capacity))
+    assert sum(steady < each < steady + 5 for each in successes) > 0.7 * capacity * 5
 
 
-@pytest.mark.long
-async def test_waiting_requests_leave_receivers_for_renewals(tmp_path):
-    async with running(tmp_path) as cluster:
-        node = (await cluster.leader()).node
-        await trio.sleep(2)
-        answer, handled = node.exchange._answers.answer, []
-        node.leases.handle_keep_alive = lambda *_: handled.append(Future()) or handled[-1]
-        responses = [answer("n2", KeepAliveRequest((1,), 5000)) for _ in range(1000)]
-        assert len(handled) == dispatch.MAX_WAITING
-        assert isinstance(responses[-1].error, Busy)
-        assert answer("n2", SessionsRequest("renew", 0)).result().voters
-        handled[0].fail(NoQuorum("too late"))
-        assert not answer("n2", KeepAliveRequest((1,), 5000)).is_done
+async def test_the_history_is_not_searched_for_watchers_that_have_left(threads):
+    await threads.api.store.put(b"slow/9", b"v", **ROOT)
+    seen = []
 
+    async def watch(key, seconds):
+        watching = threads.api.watches.watch(key, after=1, caller=Caller(0))
+        with trio.move_on_after(seconds), watching:
+            seen.extend((await watching.next()).events)
 
-@pytest.mark.long
-async def test_watchers_beyond_the_budget_of_a_turn_get_everything_in_order(tmp_path, monkeypatch):
-    monkeypatch.setattr(watch_index, "MAX_SENDS", 20)
-    async with running(tmp_path) as cluster, trio.open_nursery() as nursery:
-        host, dice, sends = await cluster.leader(), Random(0), Counter()
-        watches, received = Watches(host.node), [[] for _ in range(15)]
-
-        async def watch(changes):
-            def send_now(new):
-                sends[watches.seen] += len(new)
-                changes.extend(new)
-                return True
-
-            with watches.watch(b"k", caller=DAEMON, send_now=send_now) as one:
-                while True:
-                    changes.append(await one.next())
-
-        for each in received:
-            nursery.start_soon(watch, each)
-        bursts = [dice.randint(1, 8) for _ in range(20)]
-        for count in bursts:
-            await trio.sleep(0.1)
-            for _ in range(count):
-                nursery.start_soon(host.put, "k", "v")
-        await trio.sleep(1)
-        nursery.cancel_scope.cancel()
-    assert 0 < max(sends.values()) <= 20
-    for changes in received:
-        revisions = [each.revision for each in changes if each.events]
-        assert (len(revisions), revisions) == (sum(bursts), sorted({*revisions}))
-
-
-@pytest.mark.long
-async def test_a_query_that_starts_early_never_returns_a_stale_value(tmp_path):
-    async with running(tmp_path) as cluster:
-        leader, (follower, _) = await cluster.leader(), await cluster.followers()
-        async with leases_of(leader).session(caller=ROOT, timeout=5):
-            for value in "abc":
-                await trio.sleep(1)
-                cluster.network.cut.add((leader.name, follower.name))
-                await leader.put("key", value)
-                cluster.network.cut.clear()
-                assert await follower.get("key") == value
-
-
-@pytest.mark.long
-async def test_snapshot_downloads_on_a_slow_disk_share_a_few_threads(tmp_path):
-    async with running(tmp_path) as cluster:
-        host, busy, peaks = await cluster.leader(), [], []
-        await host.put("key", "value")
-        await host.node.history.take()
-
-        async def slowly(function, *args):
-            busy.append(function)
-            peaks.append(len(busy))
-            await trio.sleep(0.01)
-            busy.pop()
-            return function(*args)
-
-        async def download():
-            async with host.node.history.state(None) as state:
-                assert await state.read(0, 100)
-
-        host.node.core.scheduler.run = slowly
-        async with trio.open_nursery() as nursery:
-            for _ in range(50):
-                nursery.start_soon(download)
-    assert max(peaks) < 10
+    async with trio.open_nursery() as nursery:
+        for number in range(10):
+            nursery.start_soon(watch, b"slow/%d" % number, 0.5)
+        nursery.start_soon(watch, b"slow/9", 20)
+    await trio.sleep(10)
+    assert [each.value for each in seen] == [b"v"]
+    assert sum(isinstance(each, Following) for each in threads.queries) <= 2

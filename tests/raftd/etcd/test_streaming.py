@@ -4,6 +4,7 @@ import json
 from random import Random
 
 import pytest
+import trio
 
 from raftd.api.base.access import DAEMON
 from raftd.etcd.grpc import GrpcCall
@@ -140,3 +141,27 @@ async def test_the_budget_counts_a_listing(autojump_clock, port, monkeypatch):
     memory.free += taken
     assert outcome[0] == 14
     assert "memory" in outcome[1]
+
+
+async def test_started_responses_go_first_unless_their_clients_stall(autojump_clock, port):
+    items, plain = await fill(port), port.host.offload
+    stalled = [await port.begin("Range", ALL) for _ in range(4)]
+
+    async def slowly(function, *args):
+        if getattr(function, "__name__", "") == "_answers_of":
+            await trio.sleep(0.1 * len(args[0]))
+        return await plain(function, *args)
+
+    port.host.offload = slowly
+    readers = []
+    for _ in range(8):
+        readers.append(await port.begin("Range", ALL))
+        readers[-1].read_on()
+    with trio.fail_after(30):
+        while readers[0].status is None:
+            await port.wait()
+    assert not port.streams.bodies[readers[-1].id]
+    port.host.offload = plain
+    for rpc in stalled:
+        assert await finish(port, rpc) == items
+    assert {rpc.status for rpc in readers} == {(0, "")}

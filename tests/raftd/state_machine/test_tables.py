@@ -37,9 +37,6 @@ class Words:
         count = cursor.execute("SELECT count(*) FROM words").fetchone()[0]
         return b"%d at %d" % (count, applied_index)
 
-    def is_quick(self, query: bytes) -> bool:
-        return not query
-
     def describe(self, body: bytes) -> str:
         return f"add {body!r}"
 

@@ -6,6 +6,7 @@ import threading
 
 from raftd.state_machine.kv import commands, outcome, queries
 from raftd.state_machine.kv.commands import Range, Txn
+from raftd.state_machine.kv.costs import Cost, cost_of
 from raftd.state_machine.kv.outcome import Outcome
 from raftd.state_machine.kv.queries import Events, Item, Items, Pages, ReadAt, Trimmed
 from raftd.state_machine.kv.schema import last_event_id
@@ -39,7 +40,7 @@ def ask(store: SqliteState, query: queries.Query) -> Items:
 def _ask(store: SqliteState, query: queries.Query) -> bytes:
     encoded = commands.encode(query)
     answer = store.read(encoded)
-    if store.is_quick(encoded) and threading.current_thread() is threading.main_thread():
+    if cost_of(encoded) is Cost.QUICK and threading.current_thread() is threading.main_thread():
         assert store.read_now(encoded) == answer
     return answer
 

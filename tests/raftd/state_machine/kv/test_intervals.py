@@ -61,7 +61,8 @@ def do(store, *steps):
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
-def test_random_requests(store, seed):
+def test_random_requests(store, seed, monkeypatch):
+    monkeypatch.setattr(selecting, "RECENT_EVENTS", (0, 5, 50, 500)[seed])
     random = Random(seed)
     run(store, LeaseGrant(1), LeaseGrant(1), Put(b"raftd/x", b"own"))
     model, requests = Model((1, 2)), Requests(random, KEYS, BOUNDS, (1, 2))
@@ -86,6 +87,21 @@ def test_random_requests(store, seed):
     assert ask(store, Get(b"raftd/x")).items
 
 
+def test_joining_a_queue_does_not_pass_its_deleted_keys(store):
+    def steps_to_join():
+        txn = Transaction((), (Assign(b"q/own", b""), Select(b"q/", b"q0", 1, sort="created")))
+        (decided,), steps = run(store, OnBehalf(txn, 998, "client")), []
+        with closing(store.reader()) as connection:
+            connection.set_progress_handler(lambda: steps.append(1), 1)
+            selecting.answer(connection.cursor(), transacting.reads(txn, decided), decided.revision)
+        return len(steps)
+
+    first = steps_to_join()
+    run(store, *(Put(b"q/%d" % n, b"") for n in range(1000)))
+    do(store, Remove(b"q/", b"q0"))
+    assert steps_to_join() < 2 * first
+
+
 def test_watchers_are_found_for_each_key_of_their_interval():
     keys = sorted({*KEYS, *BOUNDS})
     for key, end in product(keys, [b"", *keys]):
@@ -104,8 +120,8 @@ def test_many_keys_are_read_whole_and_deleted_all_or_none(store):
     many = (Condition(*ALL, "version", "=", 1),) * 1000
     assert change(store, Transaction(many, ())) == Code.READS_TOO_MUCH
     read, removed = do(store, Select(*ALL), Remove(b"00001", b"\0", True)).results
-    assert (len(read.items), read.more) == (MAX_CHANGES + 1, False)
-    assert removed.items == read.items[1:]
+    assert (len(read.listing.events), read.more) == (MAX_CHANGES + 1, False)
+    assert removed.listing.events == read.listing.events[1:]
     watch = Following(b"", True, store.last_applied - 1, None, 1 << 20)
     assert ask(store, watch) == Code.READS_TOO_MUCH
 
