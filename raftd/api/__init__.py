@@ -23,6 +23,7 @@ auth/
     clients, client_list, outdated_members              accounts and their rights
     logins, login_queue, recent_logins, password_hash   passwords and tokens
     publishing                                          what each node announces to the others
+    bundle                                              the CAs that etcd clients must trust
 admin/
     cluster, members, keys              leadership, log, snapshots, membership and TLS keys
     exports, barrier                    a copy of all keys, and the read barrier before a backup

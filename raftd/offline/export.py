@@ -45,6 +45,7 @@ def export(backup: Path, file: Path, output: str) -> None:
 
 
 def _export(backup: Path, file: Path) -> dict[str, object]:
+    offline.reject_stdout(file)
     if os.path.lexists(file):
         say.fail(f"{file} already exists; choose another name", ExitStatus.USAGE)
     if not os.access(file.parent, os.W_OK):

@@ -93,6 +93,12 @@ def open_input(file: Path) -> BinaryIO:
         say.fail(f"cannot read {file}: {error.strerror or error}", ExitStatus.USAGE)
 
 
+def reject_stdout(file: Path | None) -> None:
+    """Exit if an output file is "-", because a pipeline would receive only the messages."""
+    if str(file) == "-":
+        say.fail("this command cannot write to standard output; specify a file", ExitStatus.USAGE)
+
+
 def confirm_plan(digest: str, given: str | None, command: str) -> None:
     """Exit unless the user confirms the plan by its hash, either with --yes (`given`) or at a
     prompt."""

@@ -77,6 +77,7 @@ def recover(directory: Path, digest: str | None, file: Path | None) -> None:
     Recover only one node. The other members can join the new cluster only with empty data
     directories.
     """
+    offline.reject_stdout(file)
     with offline.exit_statuses(), _created(file) as target:
         offline.become_owner_of(directory)
         if target is None and replacing.is_unfinished(REAL_FILES, directory):

@@ -196,6 +196,14 @@ def test_a_backup_does_not_replace_a_file(directory: Path, tmp_path: Path) -> No
     assert "the file already exists" in result.stderr
 
 
+def test_a_dash_is_not_taken_as_the_name_of_a_new_file(directory, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for command in ("recover", directory, "--to"), ("export", "backup"):
+        result = raftd(*command, "-")
+        assert (result.exit_code, result.stdout) == (64, "")
+        assert "cannot write to standard output" in result.stderr
+
+
 def test_a_backup_that_fails_leaves_no_file(damaged: Path, tmp_path: Path) -> None:
     assert raftd("recover", damaged, "--to", tmp_path / "backup").exit_code == 65
     assert not (tmp_path / "backup").exists()
