@@ -241,6 +241,14 @@ def test_real_clients_at_a_follower(desk):
     assert desk.client("app", follower).outcome("Range", key=b"/c", serializable=True)[0] == 14
 
 
+def test_an_export_succeeds_even_if_it_cannot_be_recorded(desk, monkeypatch):
+    (node,) = desk.start(1)
+    wait_until((file := node.data / "ca-bundle.pem").exists, "the node has written the bundle")
+    monkeypatch.setattr("raftctl.output.printer.Printer.flush", lambda _: node.kill())
+    assert desk.ctl("clients ca") == file.read_text()
+    assert "cannot record the export" in desk.said
+
+
 def test_a_restore_changes_the_authority_and_a_recovery_keeps_it(desk):
     (node,) = cluster = desk.start(1)
     desk.fetch_ca()
