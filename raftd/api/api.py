@@ -7,6 +7,7 @@ fails with an exception from raftd.errors. Each listener has its own `Budget` (b
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from pathlib import Path
 from random import SystemRandom
 
@@ -53,7 +54,7 @@ class Api:
         self.clients = Clients(node, self.store, self.endpoints, peers_ca)
         self.cluster = Cluster(node, reload)
         self.health = ClusterHealth(
-            node, self.store, self.locks, lambda: bundle.findings(self.store, self.endpoints)
+            node, self.store, self.locks, partial(bundle.findings, self.store, self.endpoints)
         )
         self.metrics = Metrics(node, self.health, self.watches)
         self.members = Members(node)

@@ -12,6 +12,7 @@ import trio
 
 from raftd.api.api import Api
 from raftd.api.auth.bundle import authorities
+from raftd.api.auth.publishing import TIMEOUT
 from raftd.errors import CallFailed
 from raftd.node.node import Node
 from raftd.storage.files import REAL_FILES
@@ -51,7 +52,8 @@ class BundleFile:
     async def _update(self, api: Api) -> None:
         # A node that is behind must not replace a newer file, so a quorum confirms each change.
         for stale in (True, False):
-            pem = b"".join((await authorities(api.store, api.endpoints, stale=stale)).values())
+            found = await authorities(api.store, api.endpoints, TIMEOUT, stale=stale)
+            pem = b"".join(found.values())
             self._hung_at = trio.current_time() + HUNG_S
             if not pem or await self._in_thread(self._is_current, pem):
                 return

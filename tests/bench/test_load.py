@@ -41,7 +41,7 @@ def test_both_generators_have_the_same_options() -> None:
     source = (generator.SOURCE / "main.go").read_text()
     names = re.findall(r'flag\.\w+\("(\w+)"', source)
     assert {"target", "pipeline"} <= set(names)
-    for name in set(names) - {"tls"}:  # only etcd's clients have that
+    for name in set(names) - {"tls", "timeout"}:  # only etcd's clients have these
         parse(["-target", "/x", f"-{name}", "7s" if name in {"warm", "duration"} else "7"])
 
 

@@ -19,10 +19,10 @@ class GuardedMachine:
         if not callable(found) or name in _IN_MEMORY:
             return found
 
-        def call(*arguments):
+        def call(*arguments, **options):
             if not self._process.is_in_thread:
                 self._check(name)
-            return found(*arguments)
+            return found(*arguments, **options)
 
         call.__name__ = name
         return call

@@ -18,6 +18,7 @@ from raftd.state_machine import answers, formats
 from raftd.state_machine.content_hash import content_hash
 from raftd.state_machine.kv import history, leases
 from raftd.state_machine.kv.tables import KeyValueTables
+from raftd.state_machine.readers import first_answers
 from raftd.state_machine.state_machine import Committed
 from raftd.storage.files import Files
 
@@ -108,7 +109,7 @@ class Machine:
         return self._tables.query(self._cursor, query, self.last_applied)
 
     def read_several(self, queries, *, quick):
-        return [*map(self.read, queries)]
+        return first_answers(map(self.read, queries))
 
     @property
     def last_session_index(self):

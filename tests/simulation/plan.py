@@ -22,7 +22,7 @@ from raftd.node.peers import exchange
 from raftd.node.requests import lease_times, leases, queries
 from raftd.node.sessions import expiry, voter
 from raftd.raft.state import Settings
-from raftd.state_machine import features
+from raftd.state_machine import features, readers
 from raftd.state_machine.kv import history
 
 FAULTS = (
@@ -147,7 +147,8 @@ class Plan(msgspec.Struct, frozen=True):
             (applier, "BATCH_BYTES", self.batch_bytes),
             (exchange, "MAX_CALLS", self.most_calls),
             (queries, "MAX_IN_PLACE", self.in_place),
-            (queries, "SLICE_BYTES", self.batch_bytes),
+            (readers, "SLICE_BYTES", self.batch_bytes),
+            (readers, "perf_counter", float),
             (upkeep, "POLL_INTERVAL", 10.0),
             (checks, "_DAY", 4 * self.check_interval),
             *(self._of_leases if self.lockers and not self.slewed else ()),

@@ -7,7 +7,6 @@ from contextlib import suppress
 import msgspec
 
 from raftd.api.auth.client_list import PORTS, Port
-from raftd.api.auth.publishing import TIMEOUT
 from raftd.api.diagnosis.health import MONITOR
 from raftd.api.kv.endpoints import Endpoints
 from raftd.api.kv.store import Store
@@ -15,24 +14,26 @@ from raftd.findings import CLUSTER, Finding, finding
 from raftd.workloads.keys import ETCD_EXPORTED
 
 
-async def authorities(store: Store, endpoints: Endpoints, *, stale: bool) -> dict[str, bytes]:
+async def authorities(
+    store: Store, endpoints: Endpoints, timeout: float, *, stale: bool
+) -> dict[str, bytes]:
     """Return the CAs (PEM) of the current members, sorted by name. Raises CallFailed."""
-    page = await store.range(PORTS, stale=stale, caller=MONITOR, timeout=TIMEOUT)
+    page = await store.range(PORTS, stale=stale, caller=MONITOR, timeout=timeout)
     stored = {}
     for item in page.items:
         with suppress(ValueError, RecursionError):
             if (port := msgspec.json.decode(item.value, type=Port)).authority:
                 stored[port.member] = port.authority.encode()
-    members = await endpoints.members(caller=MONITOR, timeout=TIMEOUT) if stored else []
+    members = await endpoints.known_members(timeout) if stored else []
     return dict(sorted((e.name, stored[e.id]) for e in members if e.urls and e.id in stored))
 
 
-async def findings(store: Store, endpoints: Endpoints) -> list[Finding]:
+async def findings(store: Store, endpoints: Endpoints, timeout: float) -> list[Finding]:
     """Report the members whose CA an administrator's last export lacks. Raises CallFailed."""
     key = ETCD_EXPORTED.encode()
-    if not (last := await store.get(key, stale=True, caller=MONITOR, timeout=TIMEOUT)):
+    if not (last := await store.get(key, stale=True, caller=MONITOR, timeout=timeout)):
         return []
-    current = await authorities(store, endpoints, stale=True)
+    current = await authorities(store, endpoints, timeout, stale=True)
     names = ", ".join(name for name, pem in current.items() if pem not in last.value)
     cause = f"the last exported CA bundle lacks {names}; give the etcd clients a new one"
     return [finding("bundle-outdated", CLUSTER, cause, "raftctl clients ca")] if names else []

@@ -24,7 +24,7 @@ from raftd.workloads.keys import REBOOT
 
 MONITOR = Caller(DAEMON.uid)
 """Has the daemon's rights, but its reads queue with those of clients and never delay a lease."""
-Examine = Callable[[], Awaitable[list[Finding]]]
+Examine = Callable[[float], Awaitable[list[Finding]]]
 
 
 class ClusterHealth:
@@ -69,7 +69,7 @@ class ClusterHealth:
         with trio.move_on_after(timeout):
             reading = WorkloadReader(self._store, self._locks, caller, timeout)
             found = await reading.workloads(failovers=failovers)
-            return found._replace(bundle=await self._bundle())
+            return found._replace(bundle=await self._bundle(timeout))
         raise NoQuorum("timed out reading the node's state")
 
     async def why_not_ready(

@@ -158,14 +158,14 @@ class Endpoints:
         """Return all members with their client URLs. Raises CallFailed."""
         check_member(self._node)
         is_new = self.report(caller=caller).uptime_ms < _NEW_SECONDS * 1000
-        found = await self._members(timeout)
+        found = await self.known_members(timeout)
         with trio.move_on_after(_WAIT_TIMEOUT):
             while is_new and not all(each.urls for each in found):
                 await trio.sleep(_WAIT_TIMEOUT / 10)
-                found = await self._members(timeout)
+                found = await self.known_members(timeout)
         return found
 
-    async def _members(self, timeout: float) -> list[Endpoint]:
+    async def known_members(self, timeout: float) -> list[Endpoint]:
         stored = await self._store.range(MEMBERS, stale=True, caller=DAEMON, timeout=timeout)
         rows = (item.value.decode(errors="replace").split(" ") for item in stored.items)
         urls = {row[0]: tuple(row[1:]) for row in rows} | {f"{self.id:x}": self._urls}
