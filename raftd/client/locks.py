@@ -10,9 +10,10 @@ from __future__ import annotations
 import os
 import sys
 import time
+from contextlib import suppress
 from typing import Self
 
-from raftd.client.calls import LockRequest, text
+from raftd.client.calls import LockRequest, get, text
 from raftd.client.errors import SessionLost
 from raftd.client.leases import POLL_S, AsyncSession
 from raftd.client.pool import Pool
@@ -57,16 +58,17 @@ class AsyncLock(AsyncSession):
                     return lock
                 break
             except Refused as error:  # a restored cluster grants no leases at first
-                if not delay_s or error.code != Code.UNAVAILABLE:
+                if wait == 0 or error.code != Code.UNAVAILABLE:
                     raise
+                with suppress(*OUTAGE_ERRORS):  # a removed node also refuses reads
+                    await pool.do(get(name, None, stale=False), timeout)
             except (SessionLost, *OUTAGE_ERRORS):
                 if wait == 0 or not (lock._had_outage if lock else pool.has_connected):  # noqa: SLF001
                     raise
-                delay_s = outage_delay(delay_s, deadline)
             finally:
                 if lock is not None and not is_held:
                     await lock.aclose()
-            await pool.sleep(deadline.limit(delay_s))
+            await pool.sleep(delay_s := outage_delay(delay_s, deadline))
             timeout = deadline.limit(timeout or pool.timeout)
         raise pool.deadline(wait, missing).passed()
 

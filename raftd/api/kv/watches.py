@@ -30,6 +30,7 @@ from raftd.api.base.access import (
     check,
 )
 from raftd.api.base.limits import within
+from raftd.api.kv.endpoints import check_member
 from raftd.api.kv.revisions import Change, Encode, Encoded, Revisions, changes_in, unchanged
 from raftd.api.kv.store import decode_answer
 from raftd.api.kv.watch_index import MAX_PASSED_BYTES, Watched, WatchIndex
@@ -108,6 +109,8 @@ class Watches:
         """Query this node's applied state, without asking others. Raises Trimmed, CallFailed."""
         body = commands.encode(query)
         answer = await self._node.read(body, stale=True, timeout=READ_TIMEOUT, reader=reader)
+        if not isinstance(query, Queue):
+            self.check_position(query.after)  # a joining node may just have received its state
         return decode_answer(answer)
 
     async def page(self, query: Following, encode: Encode, reader: Reader) -> Page:
@@ -150,6 +153,9 @@ class Watches:
         last = self._node.core.machine.began_at - 1
         if revision < last:
             raise Trimmed(last)
+
+    def check_member(self) -> None:
+        check_member(self._node)
 
     def add(self, watch: Watch) -> None:
         self._watches.add(watch)
@@ -315,6 +321,8 @@ class Watch:
             is_asked = self._delivered < self._asked <= self._position
             if not is_asked and await self._wait_for_change():
                 continue
+            if self._reader is not _CHANGES:
+                self._watches.check_member()  # or the watch would stay silent permanently
             # Nobody has woken this one, so there was no change for it up to there.
             self._position = max(self._position, self._watches.seen)
             if self._position > self._delivered:
@@ -343,7 +351,6 @@ class Watch:
     async def _read(self) -> None:
         """Read the next changes, if any. One page may cover only part of the history."""
         while self._position < self._watches.seen and not self._changes:
-            self._watches.check_position(self._position)
             await self._read_page(self._position)
 
     async def _read_page(self, after: int) -> None:

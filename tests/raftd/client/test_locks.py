@@ -87,14 +87,18 @@ def test_a_transaction_compares_a_token(client: Client, daemon: FakeDaemon) -> N
     assert daemon.asked("Txn")[0]["compare"] == [{"key": base64("backup"), "is": "=", "held": 9}]
 
 
-def test_only_a_program_that_waits_outlasts_a_restore(client: Client, daemon: FakeDaemon) -> None:
+def test_a_wait_outlasts_a_restore_but_not_a_removal(client: Client, daemon: FakeDaemon) -> None:
     outage = Error("io.raftd.Leases.NoQuorum", {"reason": "no leader"})
     restored = Error("io.raftd.Leases.Refused", {"reason": "not yet", "code": "unavailable"})
-    answers = iter([outage, restored, outage, restored, Stream([has_token(9)])])
+    answers = iter([outage, restored, restored, outage, Stream([has_token(9)])])
     daemon.answers["Session"] = lambda _: next(answers)
     with pytest.raises(NoQuorum):
         client.lock("backup", wait=0)
-    with pytest.raises(Refused):  # a removed node reports the same code
+    daemon.answers["Get"] = Error(
+        "io.raftd.KV.Refused", {"reason": "removed", "code": "unavailable"}
+    )
+    with pytest.raises(Refused, match="removed"):
         client.lock("backup")
+    daemon.answers["Get"] = {"item": None}
     with client.lock("backup") as lock:
         assert lock.token == 9

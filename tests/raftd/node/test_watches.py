@@ -217,8 +217,30 @@ class OneChange(Watches):
     async def page(self, *_):
         return 1, [Encoded(1, Change(1, (Event(1, b"k", b"", 1, 1, 0, 0, "n1", 0),)))]
 
-    def check_position(self, revision: int) -> None:
-        """It is not too old."""
+    def check_member(self) -> None:
+        """Its node was not removed."""
+
+
+@pytest.mark.parametrize("watchers", [1, 300])
+async def test_a_waiting_watch_fails_when_a_restored_state_arrives(
+    autojump_clock, tmp_path, watchers
+):
+    """A client of the earlier cluster has reconnected to a node that is still joining."""
+
+    async def follow(watch):
+        with watch, pytest.raises(Trimmed), trio.fail_after(3):
+            await watch.next()
+
+    async with running(tmp_path, 1) as cluster, trio.open_nursery() as nursery:
+        host = await cluster.leader()
+        await trio.sleep(5)
+        watches, old = Watches(host.node), host.node.applied_index + 1
+        for number in range(watchers):
+            nursery.start_soon(follow, watches.watch(b"%d" % number, after=old, caller=Caller(0)))
+        await trio.sleep(1)
+        host.store._began_at = old + 2
+        for _ in range(3):
+            await host.put("other", "")
 
 
 async def test_a_watch_that_is_woken_at_the_very_end_of_its_wait_has_the_change(
