@@ -308,7 +308,8 @@ class _Reading:
                 member = settings.name(key)
                 url = "" if value == "" and alone else settings.dialable_url(value)
             except InvalidSetting as wrong:
-                text = _unknown(key, {}) if key in settings.SETTINGS else str(wrong)
+                is_setting = key in settings.SETTINGS | settings.LIMITS | ETCD
+                text = _unknown(key, {}) if is_setting else str(wrong)
                 if isinstance(value, dict):
                     text = 'is a table; quote a name that contains a dot, as in "node.1" = ...'
                 self._problem(f"members.{key}", text)
@@ -431,5 +432,7 @@ def _unknown(key: str, known: Mapping[str, object]) -> str:
             return f"belongs in the table [{name}]; move it there"
     if key in settings.SETTINGS:
         return "does not belong in a table; move it above the first table header"
+    if key in ETCD:
+        return "belongs in the table [etcd]; move it there"
     near = difflib.get_close_matches(key, [*known, *_TABLES], n=1)
     return f"unknown setting; did you mean {near[0]}?" if near else "unknown setting; remove it"

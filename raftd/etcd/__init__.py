@@ -20,7 +20,7 @@ Modules by job:
                   streaming (responses too large for memory), page_queue (their order)
     Watches       watch, events
     Leases        leases, locks (the Lock and Election services), lock_guard
-    Monitoring    cluster (members and status), health, metrics
+    Monitoring    cluster (members and status), health, metrics, port_checks
     Snapshots     snapshots (handler), snapshot_file, bbolt (etcd's file formats)
 
 Clients match etcd's errors by code and exact text, so never reword an error that imitates etcd.

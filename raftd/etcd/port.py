@@ -24,6 +24,7 @@ from raftd.etcd.gateway import JSON, JsonCall
 from raftd.etcd.grpc import CONTENT_TYPE, GrpcCall
 from raftd.etcd.messages import Message, pb
 from raftd.etcd.page_queue import PageQueue
+from raftd.etcd.port_checks import PortChecks
 from raftd.etcd.status import Grpc, Status
 from raftd.http.exchange import Exchange
 from raftd.http.http2 import Http2
@@ -88,6 +89,7 @@ class Port:
             self.api.clients.warn_with(self.listener.warnings)
             await self.admission.start(nursery)
             nursery.start_soon(self.callers.keep_tokens)
+            nursery.start_soon(PortChecks(self.api, self.admission).run)
             await nursery.start(self.listener.serve, self._settings.listen)
             log.info("serving etcd's API at %s", self.listener.open_urls)
             task_status.started()
@@ -106,11 +108,18 @@ class Port:
             exchange.respond(404, JSON, _NO_V2)
         elif not headers.get(b"content-type", b"").startswith(CONTENT_TYPE):
             method = methods.for_http(exchange.method, exchange.path)
-            self._begin(JsonCall(self, exchange, method, caller))
+            if headers.get(b"user-agent", b"").startswith(b"Patroni/") and self._is_out_of_service:
+                exchange.abort()  # after any response, even an error, Patroni stays with this node
+            else:
+                self._begin(JsonCall(self, exchange, method, caller))
         elif b":path" in headers and exchange.method == b"POST":
             self._begin(GrpcCall(self, exchange, methods.for_grpc(exchange.path), caller))
         else:
             exchange.refuse(400, "gRPC requires HTTP/2 and POST")
+
+    @property
+    def _is_out_of_service(self) -> bool:
+        return not self.api.endpoints.serves_clients or self.api.endpoints.why_stuck is not None
 
     def _begin(self, call: Call) -> None:
         if self._reject_if_stuck(call):

@@ -43,6 +43,8 @@ class ClientTls(Tls):
             return self.unknown
         if error.reason == "TLSV1_ALERT_UNKNOWN_CA":
             return 'the client does not trust this node ("unknown ca"); update its CA bundle'
+        if error.reason == "SSLV3_ALERT_BAD_CERTIFICATE":  # Go sends this for any such failure
+            return 'the client reports a "bad certificate"; check its CA bundle and the host name'
         return getattr(error, "verify_message", str(error.reason).lower().replace("_", " "))
 
     def name_of(self, sock: ssl.SSLSocket) -> str:

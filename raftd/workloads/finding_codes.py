@@ -45,6 +45,7 @@ CODES = {
     "port-waiting": Kind(blocks_reboot=True),
     "port-exposed": Kind(),
     "port-unprotected": Kind(),
+    "port-unusable": Kind(),
     "versions-mixed": Kind(),
     "limits-mixed": Kind(),
     "replica-diverged": Kind(),

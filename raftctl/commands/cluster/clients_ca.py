@@ -44,7 +44,7 @@ def ca(session: CommandSession) -> None:
     session.printer.flush()  # a bundle that could not be written is no export
     try:
         bundle = "".join(each["certificate"] for each in found)
-        if bundle not in below(session, ETCD_EXPORTED).values():
+        if not sys.stdout.isatty() and bundle not in below(session, ETCD_EXPORTED).values():
             survey.do(session, calls.put(ETCD_EXPORTED, bundle, None))
     except Failure as failure:
         if failure.code != ExitCode.NOT_PERMITTED:

@@ -36,4 +36,5 @@ async def findings(store: Store, endpoints: Endpoints, timeout: float) -> list[F
     current = await authorities(store, endpoints, timeout, stale=True)
     names = ", ".join(name for name, pem in current.items() if pem not in last.value)
     cause = f"the last exported CA bundle lacks {names}; give the etcd clients a new one"
-    return [finding("bundle-outdated", CLUSTER, cause, "raftctl clients ca")] if names else []
+    command = "raftctl clients ca > ca.pem"
+    return [finding("bundle-outdated", CLUSTER, cause, command)] if names else []

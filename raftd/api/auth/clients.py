@@ -84,7 +84,7 @@ class Clients:
             self._refuse_taken(client, others)
         hashed = await self._hash(password, before.password if before and if_changed else "")
         client = _with_credentials(name, client, before, hashed)
-        warnings = [*_warnings(name, client, await self._ports(stale=True, timeout=timeout))]
+        warnings = [*_warnings(name, client, await self.ports(stale=True, timeout=timeout))]
         stored, value = rows.get(key), client.encode()
         revision = stored.modified if stored else 0
         # Rewriting an unchanged entry would fail the client's writes that are in progress.
@@ -147,14 +147,14 @@ class Clients:
         """Return the CA (PEM) that signs each member's port certificate, or "" if there is none."""
         check(caller, Action.INSPECT)
         until = trio.current_time() + min(_RELOAD_TIMEOUT, timeout / 2)
-        ports = await self._ports(stale=False, timeout=timeout)
+        ports = await self.ports(stale=False, timeout=timeout)
         with trio.move_on_at(until):
             while None in ports.values():
                 await trio.sleep(_RETRY_INTERVAL)
-                ports = await self._ports(stale=True, timeout=timeout)
+                ports = await self.ports(stale=True, timeout=timeout)
         return {name: port.authority if port else "" for name, port in ports.items()}
 
-    async def _ports(self, *, stale: bool, timeout: float) -> dict[str, Port | None]:
+    async def ports(self, *, stale: bool, timeout: float) -> dict[str, Port | None]:
         stored = {}
         for item in (await self._rows(PORTS, stale=stale, timeout=timeout)).values():
             with suppress(ValueError, RecursionError):

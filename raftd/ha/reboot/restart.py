@@ -30,6 +30,7 @@ RECOVERY_S = 60.0
 """The time that a restarted node has to catch up."""
 ABSENCE_S = 5.0
 """A service on this host must tolerate the absence of its node for at least this long."""
+_OF_PORTS = {"port-waiting", "port-exposed", "member-warning"}
 
 
 def restart_node(session: Session, host: RebootHost, unit: str) -> str:
@@ -43,14 +44,15 @@ def restart_node(session: Session, host: RebootHost, unit: str) -> str:
     name, lease = _take_turn(session, host)
     try:
         # Check again, because a slow node may have reported the result of an earlier examination.
-        comeback.check(wait_until_none(session, host, why_unsafe_to_stop), host, reboots=False)
+        before = wait_until_none(session, host, why_unsafe_to_stop)
+        comeback.check(before, host, reboots=False)
         _check_services(session)
     except BaseException:
         _release(session, lease)
         raise
     session.close()
     host.restart(unit)
-    _wait_for_recovery(session, host, unit)
+    _wait_for_recovery(session, host, unit, with_ports=_port_problem(before) is None)
     _release(session, lease)
     return name
 
@@ -94,12 +96,20 @@ def _check_services(session: Session) -> None:
             raise Failure(f"{message} of the node: run `raftctl drain` first", ExitCode.REFUSED)
 
 
-def _wait_for_recovery(session: Session, host: RebootHost, unit: str) -> None:
+def _port_problem(status: Status) -> str | None:
+    """Return why a port of this node lacks its address, or None."""
+    own = (each for each in findings.of(status) if each["subject"] == status["node"])
+    return next((findings.message(each) for each in own if each["code"] in _OF_PORTS), None)
+
+
+def _wait_for_recovery(session: Session, host: RebootHost, unit: str, *, with_ports: bool) -> None:
     end = host.monotonic() + RECOVERY_S
     while True:
         try:
             turns.read(session)  # only a node that has caught up can serve this read
             wait_until_none(session, host, problem)
+            if with_ports:
+                wait_until_none(session, host, _port_problem)
         except Failure as failure:
             if host.monotonic() >= end:
                 why = str(failure).removeprefix("refused: ")

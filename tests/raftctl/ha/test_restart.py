@@ -64,6 +64,15 @@ def test_a_restart_waits_for_the_etcd_port_of_another_node(cluster, raftctl):
         assert (raftctl("restart", "--wait", "10s").code, bool(cluster.done)) == (code, not code)
 
 
+@pytest.mark.parametrize("code", ["port-waiting", "member-warning"])
+def test_a_restart_that_closes_a_port_fails_and_keeps_the_turn(cluster, raftctl, code):
+    closed = [findings.make(code, "warning", "node1", "cannot listen", "")]
+    cluster.restart = lambda _: cluster.status.update(findings=closed)
+    result = raftctl("restart")
+    assert (result.code, cluster.done) == (1, ["take"])
+    assert "cannot listen" in result.err
+
+
 def test_a_node_that_the_cluster_needs_is_not_restarted(cluster, raftctl):
     cluster.status = canned.one_down()
     result = raftctl("restart")

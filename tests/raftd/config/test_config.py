@@ -303,6 +303,7 @@ def test_wrong_tls_settings_are_refused(file: Path) -> None:
         problem(file, f'key_file = "/x"\n{ONE}')
         == "key_file: belongs in the table [tls]; move it there"
     )
+    assert "belongs in the table [etcd]" in problem(file, f"{ONE}\nallow_no_certificate = true")
 
 
 def test_the_cluster_id_comes_from_label_and_members(file: Path) -> None:

@@ -6,7 +6,8 @@ import pytest
 import trio
 from prometheus_client.parser import text_string_to_metric_families
 
-from raftd.api.base.access import DAEMON
+from raftd.api.base.access import DAEMON, Caller
+from raftd.errors import Refused
 from raftd.etcd.messages import pb
 from raftd.etcd.methods import METHODS
 from raftd.raft.changes import RemoveMember
@@ -124,14 +125,49 @@ async def test_a_waiter_at_a_node_that_cannot_apply_blocks_no_lock(autojump_cloc
         assert session.until_ms > (trio.current_time() + 10) * 1000
 
 
-async def test_a_removed_member_answers_no_read(autojump_clock, port):
-    await port.call("Put", key=b"a")
-    old = await port.begin("Watch", create(b"a"))
+async def remove(port):
     leader = await port.cluster.leader()
     await leader.node.change_members(
         RemoveMember(port.host.name), dry_run=False, force=True, timeout=5
     )
     await until(lambda: port.host.node.core.state.is_removed)
+
+
+@pytest.mark.parametrize("fault", ["removed", "diverged", "stuck"])
+async def test_patroni_gets_no_response_from_a_node_that_is_out_of_service(
+    autojump_clock, port, fault
+):
+    async def status_for(agent):
+        body = b'{"key": "YQ==", "serializable": true}'
+        head = b"POST /v3/kv/range HTTP/1.0\r\nUser-Agent: %s\r\nContent-Length: %d\r\n\r\n"
+        wire = port.server.connect()
+        answer = await wire.ask(head % (agent, len(body)) + body)
+        assert wire.is_closed
+        return answer[9:12]
+
+    assert await status_for(b"Patroni/3.0.2") == b"200"
+    if fault == "removed":
+        await remove(port)
+    elif fault == "diverged":
+        port.host.node.core.health.wrong_state = "it differs"
+    else:
+        port.host.node.core.health.set_state_problem("the disk is full", "disk-full")
+        await port.wait(8)
+    assert (await status_for(b"Patroni/3.0.2"), await status_for(b"curl")) == (b"", b"503")
+
+
+async def test_a_watch_on_the_socket_fails_when_its_node_is_removed(autojump_clock, port):
+    watch = port.port.api.watches.watch(b"a", caller=Caller(0))
+    following = port.port.scheduler.in_task(_follow, watch, [], failures=(Refused,))
+    await remove(port)
+    await port.wait(6)
+    assert "was removed" in str(following.error)
+
+
+async def test_a_removed_member_answers_no_read(autojump_clock, port):
+    await port.call("Put", key=b"a")
+    old = await port.begin("Watch", create(b"a"))
+    await remove(port)
     stale = {"key": b"a", "serializable": True}
     calls = [
         await port.begin("Range", stale),

@@ -126,6 +126,19 @@ def check_replicates(note, primary, *replicas):
     )
 
 
+@pytest.mark.long
+def test_the_primary_leaves_a_member_that_is_removed_while_it_runs():
+    require_namespaces()
+    with ExitStack() as stack:
+        site = Site(stack)
+        site.start_raftd()
+        primary, *_ = site.start_databases(TIMING)
+        address = wait_until(primary.store_address, "Patroni is connected")
+        (used,) = (each for each in site.cluster if site.network.addresses[each.name] == address)
+        moving.raftctl(site.cluster.others(used)[0], "members", "remove", used.name, "--force")
+        primary.stays_primary(rounds=5)
+
+
 def test_faults_of_the_leader_demote_nobody_and_a_dead_primary_is_replaced():
     require_namespaces()
     with ExitStack() as stack:

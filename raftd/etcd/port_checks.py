@@ -1,0 +1,51 @@
+"""`PortChecks` reports an etcd port that works, but that some clients cannot fail over to."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from urllib.parse import urlsplit
+
+import trio
+
+from raftd.api.api import Api
+from raftd.api.auth.publishing import TIMEOUT
+from raftd.errors import CallFailed
+from raftd.etcd.admission import Admission
+
+INTERVAL_S = 15.0
+
+
+class PortChecks:
+    def __init__(self, api: Api, admission: Admission) -> None:
+        self._api = api
+        self._admission = admission
+        self._problem: str | None = None
+
+    async def run(self) -> None:
+        self._api.clients.warn_with(lambda: {"port-unusable": self._problem})
+        while True:
+            await trio.sleep(INTERVAL_S)
+            with suppress(CallFailed, ValueError):  # ValueError: root has stored an invalid URL
+                self._problem = await self._refused_logins() or await self._unknown_name()
+
+    async def _refused_logins(self) -> str | None:
+        if not self._admission.has_passwords:
+            return None
+        ports = (await self._api.clients.ports(stale=True, timeout=TIMEOUT)).values()
+        needs = {
+            each.member: each.needs_certificate for each in ports if each and not each.plaintext
+        }
+        if not needs.get(self._api.endpoints.id) or all(needs.values()):
+            return None
+        advice = "set allow_no_certificate = true in [etcd]"
+        return f"unlike other members, it rejects etcd clients that have only a password; {advice}"
+
+    async def _unknown_name(self) -> str | None:
+        """Patroni replaces its configured addresses with those that the members advertise."""
+        for member in await self._api.endpoints.known_members(TIMEOUT):
+            for url in member.urls if member.id != self._api.endpoints.id else ():
+                try:
+                    await trio.socket.getaddrinfo(urlsplit(url).hostname, None)
+                except OSError:
+                    return f"etcd clients on this host cannot resolve {url} of {member.name}"
+        return None
