@@ -61,7 +61,8 @@ def _take_turn(session: Session, host: RebootHost) -> tuple[str, int]:
     """Return the name of the node and the lease of its turn."""
     before = turns.read(session)
     status: Status = fetch_status(session)  # type: ignore[assignment]
-    if before is not None and turns.is_in_use(before, status):
+    is_retry = before is not None and (before.node, before.boot) == (status["node"], NO_BOOT)
+    if before is not None and turns.is_in_use(before, status) and not is_retry:
         raise Postponed(turns.describe(before, status))
     for each in findings.of(status):  # or a rolling restart could close all etcd ports at once
         if each["code"] == "port-waiting" and each["subject"] != status["node"]:

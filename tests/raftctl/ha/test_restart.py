@@ -71,6 +71,8 @@ def test_a_restart_that_closes_a_port_fails_and_keeps_the_turn(cluster, raftctl,
     result = raftctl("restart")
     assert (result.code, cluster.done) == (1, ["take"])
     assert "cannot listen" in result.err
+    closed.clear()
+    assert raftctl("restart", "--wait", "10s").code == 0, "its own turn does not delay the repair"
 
 
 def test_a_node_that_the_cluster_needs_is_not_restarted(cluster, raftctl):
