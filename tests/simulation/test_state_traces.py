@@ -37,7 +37,20 @@ def traced(seed: int) -> list[bytes]:
     short = msgspec.structs.replace(full, rates=rates, duration=4.0, snapshot_log_bytes=1 << 30)
     result = World(short, state_trace=trace).run()
     assert not result.property, result.text
-    return list(takewhile(is_specified, trace.lines))
+    return list(takewhile(is_specified, until_a_leader_loses_entries(trace.lines)))
+
+
+def until_a_leader_loses_entries(lines):
+    """The specification lacks a leader that stops before it has saved its uncommitted entries."""
+    as_leader = {}
+    for line in lines:
+        event = msgspec.json.decode(line)["event"]
+        key = event["nid"], event["state"]["term"]
+        if event["role"] == "StateLeader":
+            as_leader[key] = range(event["state"]["commit"], event["log"])
+        elif event["name"] == "InitState" and event["log"] in as_leader.get(key, ()):
+            return
+        yield line
 
 
 def is_specified(line):
