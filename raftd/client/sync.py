@@ -253,7 +253,7 @@ class Watch:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.close()
+        run(self._watch.__aexit__())
 
 
 class Lease:

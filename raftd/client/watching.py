@@ -110,4 +110,4 @@ class AsyncWatch:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self.aclose()
+        await (self.aclose() if self._is_reading else self._disconnect())

@@ -140,3 +140,16 @@ def test_a_first_connection_is_not_retried(make_client, tmp_path) -> None:
             next(client.watch("k"))
         with pytest.raises(NoDaemon):
             client.lock("k")
+
+
+def test_a_watch_resumes_after_its_block_until_it_is_closed(client, daemon) -> None:
+    daemon.answers["Watch"] = lambda call: Stream([change(n := call["after"] + 1, event(n, "k"))])
+    changes = client.watch("k", after=1, timeout=PATIENCE_S)
+    for revision in (2, 3):
+        with changes:
+            assert next(changes).revision == revision
+    assert next(changes).revision == 4
+    changes.close()
+    with changes:
+        assert list(changes) == []
+    assert after(daemon) == [1, 2, 3]
