@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -14,7 +14,6 @@ import click
 import msgspec
 
 import raftd
-from raftd.http.own_certificate import keep_authority
 from raftd.node.applying import restoring
 from raftd.node.keys import tokens
 from raftd.node.keys.keyring import Keyring, KeyStore
@@ -33,7 +32,7 @@ from raftd.state_machine.sqlite import SqliteState
 from raftd.storage import backup
 from raftd.storage.backup import Backup
 from raftd.storage.disk import DirectoryMismatch
-from raftd.storage.files import REAL_FILES
+from raftd.storage.files import REAL_FILES, Files
 from raftd.storage.opening import DirectoryContents
 from raftd.wire import record
 
@@ -77,6 +76,9 @@ def recover(directory: Path, digest: str | None, file: Path | None) -> None:
     Recover only one node. The other members can join the new cluster only with empty data
     directories.
     """
+    # The daemon does not need this module, and DIR's owner may be unable to read it.
+    from raftd.http.own_certificate import keep_authority  # noqa: PLC0415
+
     offline.reject_stdout(file)
     with offline.exit_statuses(), _created(file) as target:
         offline.become_owner_of(directory)
@@ -100,7 +102,7 @@ def recover(directory: Path, digest: str | None, file: Path | None) -> None:
                 [*_data_rows(plan, directory), *_member_rows(plan, has_keys=has_keys)]
             )
             offline.confirm_plan(digest_of(plan), digest, f"raftd recover {directory}")
-            invited = _recover(stopped, loaded, plan)
+            invited = _recover(stopped, loaded, plan, keep_authority)
         _finish(directory, invited)
 
 
@@ -183,7 +185,12 @@ def _member_rows(plan: Plan, *, has_keys: bool) -> list[tuple[str, str]]:
     return rows
 
 
-def _recover(stopped: Stopped, loaded: DirectoryContents, plan: Plan) -> dict[str, str]:
+def _recover(
+    stopped: Stopped,
+    loaded: DirectoryContents,
+    plan: Plan,
+    keep_authority: Callable[[Files, Path, Path], None],
+) -> dict[str, str]:
     """Create the new data directory in DIR/recovered, leaving the old data unchanged. Return a join
     token for each other member, if the members have their own keys."""
     members = membership.newest(loaded)

@@ -64,7 +64,8 @@ def python(program, *arguments):
 
 @pytest.mark.system
 def test_the_daemon_imports_nothing_of_the_port():
-    modules = python("import sys, raftd.daemon.daemon; print(*sys.modules)").stdout.split()
+    program = "import sys, raftd.cli, raftd.daemon.daemon; print(*sys.modules)"
+    modules = python(program).stdout.split()
     assert "raftd.varlink" in modules
     assert not {"raftd.etcd", "raftd.http", "h11", "google.protobuf"}.intersection(modules)
 
