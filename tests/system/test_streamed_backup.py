@@ -103,5 +103,6 @@ def test_compressors_are_recognized(shell, tmp_path, tool):
 def test_each_reader_explains_compressed_files_and_pipes(shell, tmp_path, file, message):
     shell("raftctl snapshot save - | gzip > b")
     assert message in shell(f"raftctl snapshot inspect {file}", 1)
+    assert message in shell(f"raftctl snapshot inspect - < {file}", 1)
     assert message in shell(f"raftd restore {file} --config {configuration(tmp_path, 'n1')}", 65)
     assert message in shell(f"raftd export {file} out", 65)

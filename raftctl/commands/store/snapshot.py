@@ -154,6 +154,8 @@ def inspect(session: CommandSession, file: Path) -> None:
     The command checks the entire file, and does not require a running node. Exits with status 1 if
     FILE is corrupt or is not a backup.
     """
+    if str(file) == "-" and not os.path.lexists(file):
+        file = Path("/dev/stdin")
     try:
         bar = download.Bar(file.stat().st_size)
         about = backup.verify(file, bar.show)
