@@ -2,11 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-
-import msgspec
-
-from raftd.api.auth.client_list import PORTS, Port
+from raftd.api.auth.client_list import PORTS, ports_in
 from raftd.api.diagnosis.health import MONITOR
 from raftd.api.kv.endpoints import Endpoints
 from raftd.api.kv.store import Store
@@ -19,11 +15,8 @@ async def authorities(
 ) -> dict[str, bytes]:
     """Return the CAs (PEM) of the current members, sorted by name. Raises CallFailed."""
     page = await store.range(PORTS, stale=stale, caller=MONITOR, timeout=timeout)
-    stored = {}
-    for item in page.items:
-        with suppress(ValueError, RecursionError):
-            if (port := msgspec.json.decode(item.value, type=Port)).authority:
-                stored[port.member] = port.authority.encode()
+    ports = ports_in(item.value for item in page.items)
+    stored = {member: port.authority.encode() for member, port in ports.items() if port.authority}
     members = await endpoints.known_members(timeout) if stored else []
     return dict(sorted((e.name, stored[e.id]) for e in members if e.urls and e.id in stored))
 

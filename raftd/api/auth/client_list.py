@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable
+from contextlib import suppress
 
 import msgspec
 
@@ -87,4 +88,14 @@ def clients_in(rows: Iterable[tuple[bytes, bytes]]) -> dict[str, Client]:
                 found[name] = msgspec.json.decode(value, type=Client)
             except ValueError:
                 found[name] = Client()
+    return found
+
+
+def ports_in(values: Iterable[bytes]) -> dict[int, Port]:
+    """Decode the port records, by member ID. Invalid records are skipped."""
+    found = {}
+    for value in values:
+        with suppress(ValueError, RecursionError):
+            port = msgspec.json.decode(value, type=Port)
+            found[port.member] = port
     return found

@@ -12,7 +12,7 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from raftd.api.auth import password_hash
+from raftd.api.auth import client_list, password_hash
 from raftd.api.auth.client_list import CLIENTS, MAX_NAME, PORTS, Client, Port, clients_in, is_name
 from raftd.api.auth.logins import Logins
 from raftd.api.auth.outdated_members import outdated_members
@@ -155,11 +155,8 @@ class Clients:
         return {name: port.authority if port else "" for name, port in ports.items()}
 
     async def ports(self, *, stale: bool, timeout: float) -> dict[str, Port | None]:
-        stored = {}
-        for item in (await self._rows(PORTS, stale=stale, timeout=timeout)).values():
-            with suppress(ValueError, RecursionError):
-                port = msgspec.json.decode(item.value, type=Port)
-                stored[port.member] = port
+        rows = await self._rows(PORTS, stale=stale, timeout=timeout)
+        stored = client_list.ports_in(item.value for item in rows.values())
         members = await self._endpoints.members(caller=DAEMON, timeout=timeout)
         return {each.name: stored.get(each.id) if each.urls else None for each in members}
 

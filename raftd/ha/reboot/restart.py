@@ -64,7 +64,7 @@ def _take_turn(session: Session, host: RebootHost) -> tuple[str, int]:
     is_retry = before is not None and (before.node, before.boot) == (status["node"], NO_BOOT)
     if before is not None and turns.is_in_use(before, status) and not is_retry:
         raise Postponed(turns.describe(before, status))
-    for each in findings.of(status):  # or a rolling restart could close all etcd ports at once
+    for each in findings.of(status):  # otherwise a rolling restart could close every etcd port
         if each["code"] == "port-waiting" and each["subject"] != status["node"]:
             raise Postponed(findings.message(each))
     comeback.check(status, host, reboots=False)

@@ -9,7 +9,6 @@ from raftd.state_machine.kv import queries, transacting
 from raftd.state_machine.kv.commands import Condition, Get, Select, Transaction, encode
 from raftd.state_machine.kv.queries import DirectLeases, Latest, Leases, ReadAt, Recall, Several
 
-_FEW = 8
 # In msgpack, the tag follows the array byte.
 _QUICK = tuple(encode(each)[1:2] for each in (Get(b""), Several(()), Latest(0), DirectLeases()))
 _QUICK_READ_AT = encode(ReadAt(True, ()))[1:3], encode(Recall(True, ()))[1:3]
@@ -32,7 +31,7 @@ def cost_of(query: bytes) -> Cost:
     except (ValueError, RecursionError):
         return Cost.SCAN  # running it reports the error
     if isinstance(wanted, Leases) and wanted.ids is not None:
-        return Cost.QUICK if len(wanted.ids) <= _FEW else Cost.EXACT
+        return Cost.QUICK if len(wanted.ids) <= queries.MAX_QUICK else Cost.EXACT
     if isinstance(wanted, ReadAt | Recall):
         return max(Cost.EXACT, _cost_of_reads([read for _, read in wanted.reads]))
     reads = transacting.parts(wanted) if isinstance(wanted, Transaction) else [wanted]
@@ -40,7 +39,7 @@ def cost_of(query: bytes) -> Cost:
 
 
 def _cost_of_reads(reads: Sequence[object]) -> Cost:
-    cost = Cost.QUICK if len(reads) <= _FEW else Cost.EXACT
+    cost = Cost.QUICK if len(reads) <= queries.MAX_QUICK else Cost.EXACT
     for read in reads:
         if not (isinstance(read, Get) or (isinstance(read, Select | Condition) and not read.end)):
             return Cost.SCAN

@@ -10,11 +10,9 @@ from collections.abc import Iterator
 import msgspec
 
 from raftd.state_machine.kv.commands import Decided, Get, Operation, Put, Range, Txn
-from raftd.state_machine.kv.queries import Item, Items, ReadAt
+from raftd.state_machine.kv.queries import MAX_QUICK, Item, Items, ReadAt
 from raftd.state_machine.kv.schema import event_id
 from raftd.state_machine.kv.transactions import branch
-
-_FEW = 8
 
 
 class Done(msgspec.Struct, frozen=True):
@@ -56,7 +54,7 @@ def reads(txn: Txn, decided: Decided) -> ReadAt | None:
         event += count
     if not found:
         return None
-    quick = len(found) <= _FEW and all(isinstance(read, Get) for _, read in found)
+    quick = len(found) <= MAX_QUICK and all(isinstance(read, Get) for _, read in found)
     return ReadAt(quick, tuple(found))
 
 

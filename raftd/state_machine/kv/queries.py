@@ -23,6 +23,9 @@ from raftd.state_machine.kv.commands import (
     Transaction,
 )
 
+MAX_QUICK = 8
+"""The largest number of keys or leases that a quick query reads."""
+
 
 class ReadAt(msgspec.Struct, frozen=True, array_like=True, tag=8):
     """Reads, each in the state after an event: see raftd.state_machine.kv.tables.

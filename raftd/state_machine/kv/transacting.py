@@ -25,7 +25,7 @@ from raftd.state_machine.kv.commands import (
     max_changes,
 )
 from raftd.state_machine.kv.intervals import HIDDEN, between
-from raftd.state_machine.kv.queries import Found, Recall, Transacted
+from raftd.state_machine.kv.queries import MAX_QUICK, Found, Recall, Transacted
 from raftd.state_machine.kv.schema import REVISION, event_id, last_event_id
 from raftd.state_machine.kv.transactions import (
     MAX_KEY_BYTES,
@@ -40,7 +40,6 @@ MAX_COMPARED_KEYS = 250_000
 MAX_STORED_BYTES = 16 << 20
 """The most bytes of stored values that one transaction compares or keeps. Results depend on both
 limits."""
-_FEW = 8
 _COLUMNS = {
     "value": "(SELECT value FROM events WHERE id = event)",
     "version": "version",
@@ -249,7 +248,7 @@ def reads(txn: Transaction, decided: Decided) -> Recall | None:
         elif each.previous and count:
             found.append((event, Select(each.key, each.end if isinstance(each, Remove) else b"")))
         event += count
-    quick = len(found) <= _FEW and not any(each.end or each.revision > 0 for _, each in found)
+    quick = len(found) <= MAX_QUICK and not any(each.end or each.revision > 0 for _, each in found)
     return Recall(quick, tuple(found)) if found else None
 
 
