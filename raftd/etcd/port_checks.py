@@ -9,6 +9,7 @@ import trio
 
 from raftd.api.api import Api
 from raftd.api.auth.publishing import TIMEOUT
+from raftd.config.urls import parse_url
 from raftd.errors import CallFailed
 from raftd.etcd.admission import Admission
 
@@ -26,7 +27,7 @@ class PortChecks:
         while True:
             await trio.sleep(INTERVAL_S)
             with suppress(CallFailed, ValueError):  # ValueError: root has stored an invalid URL
-                self._problem = await self._refused_logins() or await self._unknown_name()
+                self._problem = await self._refused_logins() or await self._unusable_urls()
 
     async def _refused_logins(self) -> str | None:
         if not self._admission.has_passwords:
@@ -40,10 +41,16 @@ class PortChecks:
         advice = "set allow_no_certificate = true in [etcd]"
         return f"unlike other members, it rejects etcd clients that have only a password; {advice}"
 
-    async def _unknown_name(self) -> str | None:
+    async def _unusable_urls(self) -> str | None:
         """Patroni replaces its configured addresses with those that the members advertise."""
-        for member in await self._api.endpoints.known_members(TIMEOUT):
-            for url in member.urls if member.id != self._api.endpoints.id else ():
+        members = await self._api.endpoints.known_members(TIMEOUT)
+        others = [each for each in members if each.id != self._api.endpoints.id]
+        if others and not any(each.urls for each in others):
+            own = (parse_url(url) for each in members for url in each.urls)
+            if not all(each.is_loopback for each in own):
+                return "no other member has an etcd port, so etcd clients depend on this node"
+        for member in others:
+            for url in member.urls:
                 try:
                     await trio.socket.getaddrinfo(urlsplit(url).hostname, None)
                 except OSError:

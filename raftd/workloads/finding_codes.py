@@ -31,6 +31,7 @@ CODES = {
     "next-start-unknown": Kind(),
     "leader-degraded": Kind(),
     "not-ready": Kind(blocks_reboot=True),
+    "restore-waiting": Kind(),
     "no-tolerance": Kind(blocks_reboot=True),
     "member-not-joined": Kind(),
     "follower-behind": Kind(),

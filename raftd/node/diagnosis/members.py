@@ -118,6 +118,9 @@ class Diagnosis:
         if leader_works and self._reports[status.node].leader is None:
             cause = f"cannot serve clients: no contact with the leader, {status.leader}"
             yield finding("not-ready", status.node, cause, "raftctl doctor", status.leader)
+        if status.restore_wait_ms:
+            cause = "the cluster was just restored or recovered, and grants no leases or locks yet"
+            yield finding("restore-waiting", CLUSTER, cause, "raftctl status")
         if status.writable:
             yield from self._tolerance([each.name for each in working])
         elif status.removed or not status.members:

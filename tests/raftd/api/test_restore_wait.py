@@ -33,11 +33,14 @@ async def test_the_wait_counts_down_to_the_first_lease(tmp_path, autojump_clock)
     async with running(tmp_path) as cluster:
         host, _ = await cluster.followers()
         await trio.sleep(10)
-        wait_s = (await host.node.status(timeout=1)).restore_wait_ms / 1000
+        status = await host.node.status(timeout=1)
+        assert [each.code for each in status.findings] == ["restore-waiting"]
+        wait_s = status.restore_wait_ms / 1000
         assert 68 < wait_s < 72
         await trio.sleep(wait_s - 1)
         with pytest.raises(CallFailed, match="older data"):
             await leases_of(host).grant(10_000, caller=ROOT, timeout=0.5)
         await trio.sleep(2.5)
-        assert (await host.node.status(timeout=1)).restore_wait_ms == 0
+        status = await host.node.status(timeout=1)
+        assert (status.restore_wait_ms, status.findings) == (0, ())
         assert await leases_of(host).grant(10_000, caller=ROOT, timeout=0.5)

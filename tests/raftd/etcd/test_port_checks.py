@@ -10,7 +10,7 @@ from raftd.workloads import keys
 from tests.raftd.daemon.test_bundle_file import causes
 
 
-async def test_unknown_names_and_refused_logins(autojump_clock, port, monkeypatch):
+async def test_single_ports_unknown_names_and_refused_logins(autojump_clock, port, monkeypatch):
     leader, endpoints = await port.cluster.leader(), port.port.api.endpoints
     other = endpoints.id_of(leader.name)
 
@@ -26,7 +26,10 @@ async def test_unknown_names_and_refused_logins(autojump_clock, port, monkeypatc
         return await causes(leader, "port-unusable")
 
     monkeypatch.setattr(trio.socket, "getaddrinfo", resolve)
-    monkeypatch.setattr(endpoints, "_urls", ("https://own:2379",))
+    for host, is_reported in (("localhost", False), ("127.0.0.1", False), ("own", True)):
+        monkeypatch.setattr(endpoints, "_urls", (f"https://{host}:2379",))
+        await trio.sleep(2 * INTERVAL_S)
+        assert ("no other member" in await causes(leader, "port-unusable")) == is_reported
     assert "cannot resolve https://unknown:2379" in await problem("unknown", True)
     assert not await problem("known", False)
     monkeypatch.setattr(Admission, "has_passwords", True)
