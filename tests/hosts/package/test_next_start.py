@@ -104,7 +104,8 @@ def test_the_runbook_rescues_the_keys_of_deleted_data_directories(hosts):
     said = first.sh("raftd restore /root/raftd-rescue && systemctl enable --now raftd@node1")
     for node, token in tokens_in(said).items():
         hosts[node].run("raftd", "join", text=token)
-    host.until("raftctl status --check")
+    host.until("raftctl doctor | grep restore-waiting")
+    host.until("sleep 1; raftctl status --check", 180)
     assert [host.out("raftctl", "kv", "get", key) for key in ("before", "after")] == ["1", "2"]
 
 
