@@ -31,6 +31,7 @@ from raftd.api.base.access import (
 )
 from raftd.api.base.limits import within
 from raftd.api.kv.endpoints import check_member
+from raftd.api.kv.recent_puts import keys_put
 from raftd.api.kv.revisions import Change, Encode, Encoded, Revisions, changes_in, unchanged
 from raftd.api.kv.store import decode_answer
 from raftd.api.kv.watch_index import MAX_PASSED_BYTES, Watched, WatchIndex
@@ -176,7 +177,9 @@ class Watches:
                 await self._node.core.progressed.park()
                 continue
             try:
-                if len(self._watches) > FEW_WATCHED or not await self._deliver_small():
+                if self._node.applier.has_sessions and self._skip_unwatched():
+                    await trio.sleep(UNWATCHED_PAUSE)
+                elif len(self._watches) > FEW_WATCHED or not await self._deliver_small():
                     await self._deliver_large()
             except Trimmed as error:
                 self._skip_to(error.first)
@@ -186,6 +189,15 @@ class Watches:
                 else:  # the state cannot be read now
                     await trio.sleep(RETRY_INTERVAL)
         self._is_polling = False
+
+    def _skip_unwatched(self) -> bool:
+        """Skip the new entries if the log shows that nobody watches their changes."""
+        applied = self._node.applied_index
+        keys = keys_put(self._node.core.state.log, self.seen, applied)
+        if keys is None or self._watches.scopes(keys):
+            return False
+        self.seen = applied
+        return True
 
     def _skip_to(self, revision: int) -> None:
         """Skip to `revision`, and wake all watchers to read the skipped changes themselves."""
@@ -198,7 +210,8 @@ class Watches:
         found: Followed = await self.read(Latest(self.seen))
         if found.last <= self.seen:
             return False
-        if not self._deliver(found) and self._node.applier.has_sessions:
+        # An entry without changes may have closed a lease. A standby then waits for the next one.
+        if not self._deliver(found) and found.events and self._node.applier.has_sessions:
             await trio.sleep(UNWATCHED_PAUSE)
         return True
 
