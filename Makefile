@@ -36,7 +36,8 @@ help:
 	@echo 'make bench-stress   short leases under each client load, on bad disks (as root); ONLY=, SECONDS='
 	@echo 'make bench-growth   how cost grows with keys, sizes, connections, nodes, uptime; FULL=1'
 	@echo 'make bench-failover   failover on booted hosts, beside keepalived (as root);'
-	@echo '             ONLY=power-cut,partition, ROUNDS=, MINUTES= of load, TTL=, SUITE=trixie'
+	@echo '             ONLY=power-cut,partition, ROUNDS=, MINUTES= of load, TTL=, SUITE=trixie,'
+	@echo '             LENGTHS="1.8 2" seconds of blackouts and pauses'
 	@echo 'make bench-pacemaker   failover time and memory of Pacemaker on the same hosts (as root)'
 	@echo 'make docs    the manual as a searchable site, in build/docs/html'
 	@echo 'make deb     the Debian packages, in dist/'
@@ -209,7 +210,7 @@ bench-failover: deb $(VENV)/dev.stamp
 	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.package.failover \
 		$(ONLY) $(call option,ROUNDS,rounds) $(call option,SECONDS,seconds) \
 		$(call option,MINUTES,minutes) $(call option,TTL,ttl) $(call option,SEED,seed) \
-		$(call option,SUITE,system)
+		$(call option,SUITE,system) $(call option,LENGTHS,lengths)
 
 bench-pacemaker: deb $(VENV)/dev.stamp
 	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.package.pacemaker

@@ -88,6 +88,8 @@ class Network:
             _must("ip", "-n", own, "address", "add", f"{address}/24", "dev", "eth0")
             _must("ip", "-n", own, "link", "set", "lo", "up")
             _must("ip", "-n", own, "link", "set", "eth0", "up")
+            route = ("10.213.0.0/24", "dev", "eth0", "congctl", "cubic")  # Debian's default
+            _must("ip", "-n", own, "route", "replace", *route)
             _must("ip", "-n", self._hub, "link", "set", f"to-{name}", "master", "bridge0", "up")
             self._nft(name, _RULES)
 

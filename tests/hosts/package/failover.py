@@ -10,7 +10,8 @@
     frozen-disks   all three data file systems are frozen
     link-cut       only the link between the holder and the leader is cut
     frozen-agent   the holder's agent freezes as its host is isolated, also under load
-    tolerance      the longest blackout or pause that moves no address
+    blackouts      how often a network blackout of the holder interrupts its address
+    pauses         the same for pauses of the holder's daemons, and of the whole host
     idle           the CPU use of the idle hosts, compared with the previous release
     load           CPU and disk load with network blackouts
 
@@ -28,6 +29,7 @@ import sys
 import tempfile
 import time
 from contextlib import contextmanager
+from itertools import product
 from pathlib import Path
 
 from tests.compatibility.upgrade import history
@@ -41,8 +43,7 @@ from tests.hosts.package.machine import Failed
 JOURNALS = Path("build/failover")
 BLACKOUT_S = 1.3
 IDLE_S = 60
-TOLERANCE_FAULTS = {
-    "blackout of the holder": scenarios.blackout,
+PAUSES = {
     "pause of raftd": scenarios.pause_of_raftd,
     "pause of the agent, or of keepalived": scenarios.pause_of_agent,
     "pause of the whole host": scenarios.pause_of_host,
@@ -130,7 +131,7 @@ class Bench:
     def frozen_agent(self):
         def measure(title):
             runs = []
-            for number in range(max(2, self._options.rounds // 2)):
+            for number in range(max(2, self._options.rounds // 6)):
                 node = scenarios.prepare(lab, self._chance, leads=self._chance.random() < 0.5)
                 pause = (faults.stopped, faults.frozen)[number % 2]
                 runs.append(scenarios.partition(lab, node, pause))
@@ -143,23 +144,11 @@ class Bench:
             with faults.load(lab.hosts):
                 measure("frozen agent and partition, under load")
 
-    def tolerance(self):
-        # No contender can outlast these durations: its standby would have taken over.
-        limits_s = {self._raftd: 2.3, SHORT_TTL: 1.5, KEEPALIVED: 3.2}
-        passes = max(2, self._options.rounds * 3 // 5)
-        with self._lab(*limits_s) as lab:
-            lab.stop(*limits_s)
-            lab.wait_out_grace()
-            for contender, limit_s in limits_s.items():
-                lab.start(contender)
-                for title, fault in TOLERANCE_FAULTS.items():
-                    if contender.is_raftd or fault is not scenarios.pause_of_raftd:
-                        found_s = scenarios.tolerance(lab, self._chance, fault, limit_s, passes)
-                        bound = "at least " if found_s > limit_s - scenarios.STEP_S / 2 else ""
-                        self._cell(
-                            f"longest harmless {title}", contender, f"{bound}{found_s:.1f} s"
-                        )
-                lab.stop(contender)
+    def blackouts(self):
+        self._losses({"blackout of the holder": scenarios.blackout}, (1.8, 2.0, 2.4))
+
+    def pauses(self):
+        self._losses(PAUSES, (1.8, 2.4))
 
     def idle(self):
         if reason := history.why_missing(history.PREVIOUS):
@@ -238,6 +227,19 @@ class Bench:
                         title, contender, f"{describe_times(reports)}; {describe_overlaps(reports)}"
                     )
 
+    def _losses(self, kinds, lengths_s):
+        """raftd has only one TTL here, because the leases of a node share their renewals."""
+        with self._lab(self._raftd, KEEPALIVED) as lab:
+            for seconds, name in product(self._options.lengths or lengths_s, kinds):
+                title, runs = f"{name} for {seconds:g} s", []
+                for number in range(self._options.rounds):
+                    node = scenarios.prepare(lab, self._chance, leads=number % 2 == 1)
+                    runs.append(scenarios.short_fault(lab, node, kinds[name], seconds))
+                    self._progress(title, runs[-1])
+                for contender in lab.contenders:
+                    lost = sum(bool(x[contender].moves or x[contender].removals) for x in runs)
+                    self._cell(title, contender, f"lost in {lost} of {len(runs)}")
+
     def _with_service(self, name, fault):
         title = f"{name} for {self._options.seconds:g} s"
         with self._lab(self._raftd, KEEPALIVED, disks=True) as lab:
@@ -305,7 +307,8 @@ def _options():
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("rows", nargs="*", metavar="ROW", default=rows)
-    parser.add_argument("--rounds", type=int, default=10, help="runs for each median (10)")
+    parser.add_argument("--rounds", type=int, default=30, help="runs for each result (30)")
+    parser.add_argument("--lengths", type=float, nargs="+", help="seconds of blackouts and pauses")
     parser.add_argument("--seconds", type=float, default=60, help="of frozen-disks, link-cut (60)")
     parser.add_argument("--minutes", type=float, default=30, help="of load; 0 omits it (30)")
     parser.add_argument("--ttl", help="use this ttl, such as 3s, instead of raftd's default")

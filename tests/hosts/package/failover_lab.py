@@ -19,6 +19,15 @@ GRACE_S = 11.6
 """No lease expires for 10 s after a node has started."""
 SERVICE = "app.service"
 _PRIORITIES = {"node1": 150, "node2": 100, "node3": 50}
+_USE_CUBIC = """
+cat >>/etc/systemd/network/10-host0.network <<END
+[Route]
+Destination=192.0.2.0/29
+TCPCongestionControlAlgorithm=cubic
+END
+networkctl reload
+"""
+"""Debian's default. The hosts would otherwise inherit this machine's congestion control."""
 _VRRP_INSTANCE = """
 vrrp_instance address{number} {{
     state BACKUP
@@ -87,6 +96,8 @@ class Lab:
         with Hosts.boot(installed, shared, logs) as hosts, Probe(hosts, addresses) as probe:
             lab = cls(hosts, probe)
             lab.on_all("systemctl stop raftd.target")
+            lab.on_all(_USE_CUBIC)
+            lab.each(lambda node: hosts[node].until("grep -q F8FFFFFF /proc/net/route"))  # the /29
             if disks:
                 lab.each(lambda node: faults.add_data_disk(hosts[node]))
             hosts.form_cluster("--tokens")

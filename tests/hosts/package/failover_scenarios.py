@@ -177,17 +177,20 @@ def blackout(lab, node, seconds):
     faults.blackout(lab.hosts, [node], seconds)
 
 
-def _pause_unit(host, unit, seconds):
-    with faults.stopped(faults.control_group(host, unit)):
+def _pause_units(host, units, seconds):
+    groups = [faults.control_group(host, unit) for unit in units]
+    with ExitStack() as stack:
+        for group in groups:
+            stack.enter_context(faults.stopped(group))
         time.sleep(seconds)
 
 
 def pause_of_raftd(lab, node, seconds):
-    _pause_unit(lab.hosts[node], f"raftd@{node}", seconds)
+    _pause_units(lab.hosts[node], [f"raftd@{node}"], seconds)
 
 
 def pause_of_agent(lab, node, seconds):
-    _pause_unit(lab.hosts[node], lab.contenders[0].agents[0], seconds)
+    _pause_units(lab.hosts[node], [each.agents[0] for each in lab.contenders], seconds)
 
 
 def pause_of_host(lab, node, seconds):
@@ -198,33 +201,12 @@ def pause_of_host(lab, node, seconds):
         time.sleep(seconds)
 
 
-def tolerance(lab, chance, fault, longest_s, passes):
-    """Return the longest duration of the fault, in steps of STEP_S up to `longest_s`, that disturbs
-    the only contender in none of `passes` attempts."""
-    (contender,) = lab.contenders
-
-    def disturbs(steps):
-        node = lab.probe.holder(contender.addresses[0], stable_s=1)
-        time.sleep(chance.random())
-        since = time.monotonic()
-        fault(lab, node, steps * STEP_S)
-        # After a blackout, TCP can stay silent until the lease has expired.
-        time.sleep(max(0.5, longest_s + 0.3 - steps * STEP_S))
-        report = lab.reports(since)[contender]
-        if report.moves or report.removals:
-            lab.settle()
-            return True
-        return False
-
-    # A failed attempt takes longest, so the search begins with larger steps.
-    steps = round(longest_s / STEP_S)
-    for coarse in range(steps - 2, 0, -3):
-        if not disturbs(coarse):
-            break
-        steps = coarse - 1
-    while steps and any(disturbs(steps) for _ in range(passes)):
-        steps -= 1
-    return steps * STEP_S
+def short_fault(lab, node, fault, seconds):
+    """Return the reports. A lease or keepalived's timer can still run out after the fault."""
+    since = time.monotonic()
+    fault(lab, node, seconds)
+    time.sleep(max(1, 4 - seconds))
+    return lab.reports(since)
 
 
 def idle_cpu(labs, seconds):

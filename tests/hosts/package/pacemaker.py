@@ -23,7 +23,7 @@ from tests.hosts.package.long_run import say
 from tests.hosts.package.probe import Probe
 
 ADDRESS = "192.0.2.70"
-ROUNDS = 10
+ROUNDS = 30
 PACKAGES = ("keepalived", "pacemaker", "pacemaker-cli-utils", "corosync", "resource-agents", "kmod")
 COROSYNC = """
 totem {{
