@@ -59,17 +59,17 @@ class ResolvedHost:
             await self._lookup
         return self._ips
 
-    async def connect(self) -> socket.socket:
+    async def connect(self, *, rotate: bool = True) -> socket.socket:
         """Open a TCP connection. Raises NotConnected.
 
         Another program may be listening on one of the addresses, so the next attempt starts with
-        another address, unless `confirm` is called.
+        another address, unless `confirm` is called or `rotate` is false.
         """
         ips = await self.ips()
         if not ips:
             raise NotConnected(self.unresolved)
         first = self._first % len(ips)
-        self._first += 1
+        self._first += rotate
         return await connect(self.address, ips[first:] + ips[:first])
 
     def confirm(self) -> None:

@@ -3,7 +3,7 @@
 Its dialer connects, and reconnects after a connection is lost. This module handles three more
 problems:
 * Without a connection, nng would queue a request and might send it much later. Here the request
-  fails immediately.
+  fails immediately, except on a spare connection (spares.py).
 * If packets are dropped, TCP takes many minutes to notice, even while it connects. To recover
   sooner, the peer reconnects when calls time out and nothing has been received for a while. When
   connecting takes long, it starts another attempt, each time with a longer timeout. A slow link is
@@ -26,14 +26,15 @@ from raftd.transport.errors import Unreachable
 from raftd.transport.hosts import ResolvedHost
 from raftd.transport.tls import Tls
 from raftd.transport.troubles import LossDetector
+from raftd.transport.trust import VerifiedPeer
 from raftd.wire.address import AddressError, parse
 
 log = logging.getLogger("raftd.transport")
 
 DEAD_TIMEOUT = 2.0
 """If calls fail and there was no response for this many seconds, the connection counts as dead.
-After an outage of about a second, TCP retransmits within 1.7 s. A new connection would take longer,
-because its first packet would be lost, and sessions with a short TTL would expire meanwhile."""
+After an outage of about a second, TCP retransmits within 1.7 s. Reconnecting would take longer,
+because the first packet would be lost, and would fail all calls in progress."""
 EXPECTED_RATE = 64 << 10
 """Bytes per second that a link is expected to carry."""
 MIN_RATE = 4 << 10
@@ -118,9 +119,14 @@ class Peer:
         *,
         allow_plaintext: bool = False,
         host: ResolvedHost | None = None,
-        losses: LossDetector | None = None,
+        first: Peer | None = None,
     ) -> None:
-        """`host` and `losses` are shared with another connection to this peer, if there is one."""
+        """`first` is the regular connection to this peer, if this is an additional one."""
+        self._first = first
+        self.responder: VerifiedPeer | None = None
+        """Who sent the latest response, on this connection or on an additional one."""
+        self.queues_requests = False
+        """Whether requests wait for the connection to be established."""
         self.address = address
         self.label = f"{name} ({address})"
         self._max_message_bytes = max_message_bytes
@@ -145,7 +151,7 @@ class Peer:
                 self.dialer = PlainDialer(scheduler, self._socket, host)
             else:
                 self._address_error = _PLAINTEXT
-        self.losses = losses or LossDetector()
+        self.losses: LossDetector = first.losses if first else LossDetector()
         self._logged: str | None = None
         """The trouble that was last logged."""
         self._idle: list[CallSlot] = []
@@ -156,7 +162,7 @@ class Peer:
         self._dial_timeout = DIAL_TIMEOUTS[0]
         self._rate = EXPECTED_RATE
         self._unanswered_since: float | None = None
-        self._closed = False
+        self.is_closed = False
 
     @property
     def trouble(self) -> str | None:
@@ -184,13 +190,15 @@ class Peer:
         return future
 
     def answered(self, slot: CallSlot) -> None:
+        if self.dialer is not None and self.dialer.link is not None:
+            (self._first or self).responder = self.dialer.link.session.other
         self.losses.answered(slot.size, bulk=slot.bulk)
         self._unanswered_since = None
         self._dial_timeout = DIAL_TIMEOUTS[0]
         if slot.bulk and self._rate < EXPECTED_RATE:
             self._rate = min(2 * self._rate, EXPECTED_RATE)
         self._release(slot)
-        if not self._closed and len(self._idle) < _IDLE_LIMIT:
+        if not self.is_closed and len(self._idle) < _IDLE_LIMIT:
             self._idle.append(slot)
         else:
             slot.close()
@@ -218,7 +226,7 @@ class Peer:
             if self.dialer.is_connected and self._logged is not None:
                 log.info("reconnected to %s", self.label)
                 self._logged = None
-        if self.trouble not in {None, self._logged} and not self._closed:
+        if self.trouble not in {None, self._logged} and not self.is_closed:
             self._logged = self.trouble
             log.warning("cannot connect to %s: %s", self.label, self._logged)
 
@@ -236,7 +244,7 @@ class Peer:
 
     def close(self) -> None:
         """Close the connection, and fail the calls in progress."""
-        self._closed = True
+        self.is_closed = True
         while self._idle:
             self._idle.pop().close()
         for slot in list(self._busy):
@@ -254,7 +262,7 @@ class Peer:
             return f"a message of {len(request)} bytes is too large for {self.label}"
         if self.dialer is None:
             return f"{self.label}: {self._address_error}"
-        if not self.dialer.is_connected:
+        if not (self.dialer.is_connected or self.queues_requests):
             if trio.current_time() - self._dialed > self._dial_timeout:
                 self._dial_timeout = min(2 * self._dial_timeout, DIAL_TIMEOUTS[1])
                 self._rate = EXPECTED_RATE  # the peer is down, not slow

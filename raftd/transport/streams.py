@@ -10,6 +10,7 @@ import errno
 import socket
 import ssl
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TypeVar
 
 import trio
@@ -21,6 +22,9 @@ T = TypeVar("T")
 
 _UNKNOWN_ISSUER = {18, 19, 20, 21, 30}
 """OpenSSL's X509_V_ERR_ codes for a certificate whose issuer is unknown."""
+_TCP_THIN_LINEAR_TIMEOUTS = 16
+"""While fewer than four packets are in flight, the first six retransmissions do not back off (the
+kernel's networking/tcp-thin.rst). A quiet connection then recovers sooner from a short outage."""
 
 
 def wrap_tls(sock: socket.socket, context: ssl.SSLContext) -> ssl.SSLSocket:
@@ -28,6 +32,8 @@ def wrap_tls(sock: socket.socket, context: ssl.SSLContext) -> ssl.SSLSocket:
     sock.setblocking(False)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    with suppress(OSError):  # a sandbox may not support it
+        sock.setsockopt(socket.IPPROTO_TCP, _TCP_THIN_LINEAR_TIMEOUTS, 1)
     sock.getpeername()  # fails after a reset, where `wrap_socket` would leave its socket open
     is_server = context.protocol == ssl.PROTOCOL_TLS_SERVER
     return context.wrap_socket(sock, server_side=is_server, do_handshake_on_connect=False)

@@ -6,6 +6,7 @@ unencrypted connections itself; encrypted ones use Python's `ssl` (link.py).
 
 On a slow link, a heartbeat would have to wait for large messages that were sent before it. To avoid
 this delay, other requests use a second connection while a lot of data is in flight to a peer.
+After a network outage, urgent requests can use a spare connection (spares.py).
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from raftd.transport.dialers import Dialer, TlsDialer, open_tls
 from raftd.transport.errors import AddressInUse, CannotListen, NotConnected, Unreachable
 from raftd.transport.peer import Peer
 from raftd.transport.server import MAX_CONNECTIONS, Handler, Server
+from raftd.transport.spares import Spares
 from raftd.transport.tls import Tls
 from raftd.transport.trust import OwnKey, Trust, VerifiedPeer, fingerprint
 
@@ -78,6 +80,7 @@ class Transport:
         self._peers: dict[str, Peer] = {}
         self._secondary: dict[str, Peer] = {}
         """Second connections, by the name of the peer."""
+        self._spares = Spares(scheduler, self._additional)
         self._serving = trio.CancelScope()
         self._server: Server | None = None
         self._closed = False
@@ -151,7 +154,11 @@ class Transport:
             for link in self._server.links.values():
                 if not self._tls.accepts(link.session):
                     link.close()
-        for peer in (*self._peers.values(), *self._secondary.values()):
+        for peer in (
+            *self._peers.values(),
+            *self._secondary.values(),
+            *self._spares.peers.values(),
+        ):
             peer.revalidate(self._tls)
 
     def renew(self, credentials: Credentials) -> None:
@@ -220,6 +227,7 @@ class Transport:
 
     def remove_peer(self, name: str) -> None:
         """Forget this peer. Calls to it that are in progress fail."""
+        self._spares.close(name)
         for connections in (self._peers, self._secondary):
             known = connections.pop(name, None)
             if known is not None:
@@ -274,19 +282,26 @@ class Transport:
         return dialer is not None and dialer.is_rejected
 
     def certified(self, name: str) -> VerifiedPeer | None:
-        """Return the peer's verified identity, or None without TLS or before it first connects."""
-        dialer = self._dialer(name)
-        return dialer.link.session.other if dialer is not None and dialer.link is not None else None
+        """Return the verified sender of the peer's latest response, or None without TLS."""
+        return self._peers[name].responder if name in self._peers else None
+
+    async def open_spare(self, name: str, max_age: float) -> bool:
+        """Try once to open a spare connection: see `Spares.open`."""
+        return name in self._peers and await self._spares.open(name, self._peers[name], max_age)
+
+    def has_spare(self, name: str) -> bool:
+        return name in self._spares.peers
 
     def _dialer(self, name: str) -> Dialer | None:
         return self._peers[name].dialer if name in self._peers else None
 
     def call(
-        self, peer: str, request: bytes, timeout: float, *, bulk: bool = False
+        self, peer: str, request: bytes, timeout: float, *, bulk: bool = False, spare: bool = False
     ) -> Future[bytes]:
         """Send a request and return the peer's response. Fails with Unreachable, at the latest
         after `timeout` seconds. A `bulk` request gets more time, in proportion to its size, and
-        arrives after all bulk requests that were sent before it."""
+        arrives after all bulk requests that were sent before it. With `spare`, the request uses the
+        spare connection if there is one."""
         known = self._peers.get(peer)
         if known is None:
             return Future.failed(Unreachable(f"the address of {peer} is unknown", sent=False))
@@ -296,16 +311,21 @@ class Transport:
         if self._server is not None and self._server.is_waiting:
             # Otherwise this node could become a leader that no follower can ask.
             return Future.failed(NotConnected("this node is waiting for its listen address"))
-        if known.in_flight + len(request) >= BACKLOG_BYTES:
+        if spare:
+            known = self._spares.peers.get(peer, known)
+        elif known.in_flight + len(request) >= BACKLOG_BYTES:
             secondary = self._secondary.get(peer)
             if secondary is None:  # connect now: soon the packets for it would wait, or be lost
-                secondary = self._secondary[peer] = self._peer(peer, known.address)
+                host = known.dialer.host if known.dialer else None
+                secondary = self._secondary[peer] = self._additional(peer, host)
             if known.in_flight >= BACKLOG_BYTES and not bulk and secondary.refusal(request) is None:
                 known = secondary
         return known.call(request, timeout, bulk=bulk)
 
-    def _peer(self, name: str, address: str) -> Peer:
-        first = self._dialer(name)
+    def _additional(self, name: str, host: hosts.ResolvedHost | None) -> Peer:
+        return self._peer(name, self._peers[name].address, host)
+
+    def _peer(self, name: str, address: str, host: hosts.ResolvedHost | None = None) -> Peer:
         return Peer(
             name,
             address,
@@ -313,8 +333,8 @@ class Transport:
             self._scheduler,
             self._tls,
             allow_plaintext=self._allow_plaintext,
-            host=first.host if first is not None else None,
-            losses=self._peers[name].losses if name in self._peers else None,
+            host=host,
+            first=self._peers.get(name),
         )
 
     async def aclose(self) -> None:

@@ -233,6 +233,13 @@ def resumption_counts_from_the_answer(patches):
     patches.edit(api.Leases, "_renew", "since(sent", "since(self._renewer.boot_clock()")
 
 
+@mutation("a second response counts as another voter", story=stories.minority_responds_twice)
+def duplicate_counts_as_a_voter(patches):
+    names = "(name, *dict(response.voters[0]))"
+    unused = f"next((x for x in {names} if x not in self._responses[response.voters]), name)"
+    patches.edit(Ballot, "_take", "[name] = response", f"[{unused}] = response")
+
+
 @mutation("a refusal counts as a renewal", story=stories.majority_lacks_the_close)
 def refusal_is_ignored(patches):
     patches.edit(Ballot, "_take", "self.lost |= response.lost", "pass")

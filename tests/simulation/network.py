@@ -2,7 +2,8 @@
 
 `Port` is what a node has in place of raftd.transport.transport.Transport: a request, and one answer
 or none. Requests of the algorithm may arrive twice. Others need no protection against that, because
-the transport never sends anything twice. But a node itself may send clients' commands again.
+the transport never sends anything twice. But a node itself may send clients' commands again, and
+sends its renewals twice while it has a spare connection.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from raftd.raft.messages import Request, RequestVoteRequest, RequestVoteResponse
 from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Timer
 from raftd.state_machine import features
+from raftd.transport import spares
 from raftd.transport.transport import RECEIVERS, Unreachable
 from raftd.transport.trust import OwnKey, Trust, VerifiedPeer
 from raftd.wire import codec
@@ -67,6 +69,8 @@ class Port:
         self._network = network
         self._peers: set[str] = set()
         self._calls: dict[Call, None] = {}
+        self._spares: dict[str, float] = {}
+        """When each spare connection was opened."""
         self.handler: Handler | None = None
         self.receivers = RECEIVERS
         """Those that are free. Without one, a request is lost."""
@@ -92,9 +96,27 @@ class Port:
         finally:
             self.is_closing = True
 
+    def _spare_age(self, name):
+        return trio.current_time() - self._spares.get(name, -math.inf)
+
+    def has_spare(self, name):
+        return self._spare_age(name) < spares.LIFETIME
+
+    async def open_spare(self, name, max_age):
+        link = self._process.name, name
+        is_cut = {link, link[::-1]} & self._network.cut or link in self._network.blocked
+        if is_cut or name not in self._peers or self._spare_age(name) < max_age:
+            return False
+        if all(each.name != name for each in self._process.world.up):
+            return False
+        self._spares[name] = trio.current_time()
+        return True
+
     def call(
-        self, peer: str, request: bytes, timeout: float, *, bulk: bool = False
+        self, peer: str, request: bytes, timeout: float, *, bulk=False, spare=False
     ) -> Future[bytes]:
+        if spare:
+            self._process.world.count("renewal on a spare connection")
         call = Call(self._process, peer, request)
         call.is_bulk = bulk and b"forward?" not in request
         if peer not in self._peers:
@@ -120,6 +142,7 @@ class Port:
     def remove_peer(self, name: str) -> None:
         """Calls to it that are under way fail."""
         self._peers.discard(name)
+        self._spares.pop(name, None)
         for call in [call for call in self._calls if call.to == name]:
             self.end(call, call.fail, f"{name} was removed")
 

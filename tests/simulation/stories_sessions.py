@@ -137,6 +137,17 @@ async def slow_voters(stage):
     await stage.ended(lease, session.id)
 
 
+@story(nodes=5)
+async def minority_responds_twice(stage):
+    """The holder reaches only one of four other voters, but over two connections."""
+    *majority, voter, holder = await nodes(stage)
+    session = await stage.session(holder, ttl=2.0)
+    for other in majority:
+        stage.cut_link(holder, other)
+    await stage.ended(session.id)
+    assert holder.port.has_spare(voter.name)
+
+
 @story(grace=GRACE)
 async def fast_voters(stage):
     """Their clocks are 1 % fast. That is more than their fixed margin with the longest TTL, and

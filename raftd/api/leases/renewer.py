@@ -61,6 +61,9 @@ class SessionRenewer:
     def adjust(self, session: Session, lease: Lease) -> None:
         """Set the TTL and renewal path of a session inherited from an earlier daemon process."""
         session.held = LeaseValidity(lease.id, lease.ttl_ms, 0, lease.direct)
+        self._check_now()
+
+    def _check_now(self) -> None:
         self._pause.cancel()
 
     async def keep_all(self) -> None:
@@ -88,9 +91,16 @@ class SessionRenewer:
             interval = tick(min(each.held.ttl_ms for each in self.sessions.values()))
             for keep_alive in self._plan(self._due(interval)):
                 self._node.core.scheduler.in_task(keep_alive)
+            self._node.renewals.reconnect_if_overdue(self._time_left, self._check_now)
             with trio.move_on_at(trio.current_time() + interval) as self._pause:
                 await self._until_new_leader()
         self._is_running = False
+
+    def _time_left(self) -> float:
+        """Return the seconds until the next direct lease expires, or 0 if none is valid."""
+        now = self.boot_clock()
+        left = (each.until_ms / 1000 - now for each in self.sessions.values() if each.is_direct)
+        return min((each for each in left if each > 0), default=0)
 
     def _due(self, interval: float) -> list[Session]:
         """Return the sessions to renew now. Direct leases that would be due at the next check join

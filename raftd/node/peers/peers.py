@@ -68,6 +68,7 @@ class Peers:
     def __init__(self, core: Core, network: Network, keys: KeyStore) -> None:
         self.trusted = Trusted(core, keys, network)
         self._network = network
+        self.open_spare, self.has_spare = network.open_spare, network.has_spare
         self._raft = core.raft
         self._state = core.state
         self._disk = core.disk
@@ -126,11 +127,17 @@ class Peers:
         return self._admission.met(name) is not None
 
     def call(
-        self, peer: str, message: AnyMessage, timeout: float, *, bulk: bool = False
+        self,
+        peer: str,
+        message: AnyMessage,
+        timeout: float,
+        *,
+        bulk: bool = False,
+        spare: bool = False,
     ) -> Future[AnyMessage]:
         """Send a message and return the response. Fails with Unreachable or PeerRefused, at the
         latest after `timeout` seconds. Set `bulk` for large messages, so that they do not delay
-        others."""
+        others, and `spare` to use the connection from `open_spare`."""
         if not self.clones.may_call(peer):
             return self._scheduler.in_task(
                 self._call_later, peer, message, timeout, bulk, failures=(Unreachable, PeerRefused)
@@ -159,7 +166,7 @@ class Peers:
                     self._scheduler.in_task(check, failures=failures).when_done(answer.follow)
 
         request = self.versions.encode(self._envelope(peer, message))
-        self._network.call(peer, request, timeout, bulk=bulk).when_done(arrived)
+        self._network.call(peer, request, timeout, bulk=bulk, spare=spare).when_done(arrived)
         return answer
 
     async def _call_later(

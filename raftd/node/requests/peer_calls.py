@@ -89,11 +89,12 @@ def ask(
     timeout: float,
     *,
     bulk: bool = False,
+    spare: bool = False,
 ) -> Future[T]:
     """Return the response of `node`. Fails with NoQuorum, OutcomeUnknown, Busy, Refused. A `bulk`
     request gets more time, in proportion to its size."""
     answer: Future[T] = Future()
-    call = peers.call(node, request, timeout, bulk=bulk)
+    call = peers.call(node, request, timeout, bulk=bulk, spare=spare)
     call.when_done(partial(_pass_on, answer, node, expected))
     return answer
 

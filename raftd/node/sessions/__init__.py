@@ -5,7 +5,8 @@ holder, and a TTL can be shorter than an election. From feature level 4, each ne
 a lease. All other leases are renewed by the leader (raftd.node.requests.leases).
 
 * **The holder's node** (renewals.py) sends each renewal to all voters. If a majority accepts it,
-  the holder may rely on the lease for one TTL after it was *sent*.
+  the holder may rely on the lease for one TTL after it was *sent*. After a network outage, it also
+  sends renewals over spare connections (raftd.transport.spares).
 * **Each voter** (voter.py) notes in memory when it last accepted a renewal of each lease.
 * **The leader** (expiry.py) asks the voters about leases that look overdue. If a majority has not
   renewed one for its TTL, the leader closes it with a log entry. When that entry is committed, the

@@ -15,9 +15,11 @@ from raftd.wire.client_messages import SessionsResponse, Voters
 
 
 class Ballot:
-    """The responses to one request. `calls` has each voter's pending call, with its own timeout."""
+    """The responses to one request. `calls` has the pending calls, each with its own timeout.
 
-    def __init__(self, calls: dict[str, Future[SessionsResponse]], lag: Lag) -> None:
+    A voter can be called over two connections. Responses are kept by name, so it counts once."""
+
+    def __init__(self, calls: list[tuple[str, Future[SessionsResponse]]], lag: Lag) -> None:
         self._lag = lag
         self._waiting = len(calls)
         self._arrived = trio.lowlevel.ParkingLot()
@@ -25,7 +27,7 @@ class Ballot:
         """Responses count together only if they list the same voters."""
         self.lost: dict[int, str] = {}
         """The leases that any voter reports as lost, with the reason; "" if a lease is gone."""
-        for name, call in calls.items():
+        for name, call in calls:
             call.when_done(partial(self._take, name))
 
     def _take(self, name: str, call: Future[SessionsResponse]) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 
 import trio
 
@@ -17,6 +18,7 @@ from raftd.node.requests.reads import Reads
 from raftd.node.sessions.ballot import Ballot
 from raftd.node.sessions.voter import Voter
 from raftd.scheduler.future import Future
+from raftd.scheduler.scheduler import Call
 from raftd.wire.client_messages import (
     MAX_KEPT_ALIVE,
     KeepAliveResponse,
@@ -29,7 +31,13 @@ CALL_TIMEOUT = 5.0
 """Seconds that a voter has for a response. A late one is still of use, and a call that times out
 makes the transport give up a connection that would have survived a short outage."""
 UNANSWERED_LIMIT = 0.5
-"""After this many seconds without a majority's response, this node sends only empty requests."""
+"""After this many seconds without a majority's response, renewals are overdue. This node then
+sends only empty requests, and tries spare connections."""
+SPARE_AGES = (0.5, 5.0)
+"""The minimum and maximum seconds after which a spare connection that has not helped is replaced.
+Between these limits, it is the time that the most urgent lease has left."""
+SPARE_ATTEMPTS = 20
+"""The connection attempts to each voter within that time: 4 to 40 per second."""
 ANNOUNCE_TIMEOUT = 1.0
 """The most seconds for which a stop or a change of voters waits for the other nodes."""
 
@@ -45,6 +53,7 @@ class Renewals:
         self.on_announced: list[Callable[[], Awaitable[None]]] = []
         """Called when the voters may be about to pause. Renews sessions with the grace period."""
         self._unanswered_since = math.inf
+        self._is_reconnecting = False
 
     def renew(
         self, ids: Iterable[int], timeout: float = CALL_TIMEOUT, *, grace: bool = False
@@ -59,7 +68,7 @@ class Renewals:
         permanently, although their holders have stopped."""
         self._unanswered_since = min(self._unanswered_since, trio.current_time())
         with trio.move_on_after(timeout):
-            if trio.current_time() - self._unanswered_since > UNANSWERED_LIMIT:
+            if self._is_overdue:
                 await self._majority(self.send("renew", ()))
             lost = await self._majority(self.send("renew", ids, grace=grace))
             gone = tuple(id_ for id_, why in lost.items() if not why)
@@ -82,12 +91,12 @@ class Renewals:
         return self._send_to(filter(members.is_voter, members.members), request)
 
     def _send_to(self, names: Iterable[str], request: SessionsRequest) -> Ballot:
-        calls = {
-            name: self.handle(request)
-            if name == self._state.name
-            else ask(self._peers, name, request, SessionsResponse, CALL_TIMEOUT)
-            for name in names
-        }
+        calls = []
+        for name in names:
+            call = partial(ask, self._peers, name, request, SessionsResponse, CALL_TIMEOUT)
+            calls.append((name, self.handle(request) if name == self._state.name else call()))
+            if request.action == "renew" and self._peers.has_spare(name):
+                calls.append((name, call(spare=True)))
         return Ballot(calls, self._lag)
 
     def handle(self, request: SessionsRequest) -> Future[SessionsResponse]:
@@ -95,6 +104,31 @@ class Renewals:
         if request.action == "announce":
             return attempt(self._core, self._prepare_for_pause)
         return self.voter.handle(request)
+
+    # ---- network outages
+
+    @property
+    def _is_overdue(self) -> bool:
+        return trio.current_time() - self._unanswered_since > UNANSWERED_LIMIT
+
+    def reconnect_if_overdue(self, time_left: Callable[[], float], renew: Call) -> None:
+        """Try to open spare connections until a majority responds, and call `renew` for each one.
+        `time_left` returns the seconds until the next lease expires, or 0 if all have expired."""
+        if self._is_overdue and not self._is_reconnecting:
+            self._is_reconnecting = True
+            self._core.scheduler.in_task(self._reconnect, time_left, renew)
+
+    async def _reconnect(self, time_left: Callable[[], float], renew: Call) -> None:
+        async def try_voter(name: str, max_age: float) -> None:
+            if await self._peers.open_spare(name, max_age):
+                renew()
+
+        while self._is_overdue and (left := time_left()) > 0:
+            max_age = min(max(left, SPARE_AGES[0]), SPARE_AGES[1])
+            for name in filter(self._state.configuration.is_voter, self._state.peers):
+                self._core.scheduler.in_task(try_voter, name, max_age)
+            await trio.sleep(max_age / SPARE_ATTEMPTS)
+        self._is_reconnecting = False
 
     # ---- planned pauses
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import random
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -23,6 +24,7 @@ from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.state_machine.sqlite import SqliteState
 from raftd.state_machine.tables import Tables
 from raftd.storage.disk import Disk, RealFiles
+from raftd.transport import spares
 from raftd.transport.transport import Unreachable
 from tests.raftd.scheduler.virtual import Killed, VirtualScheduler
 
@@ -65,6 +67,16 @@ class Network:
         """(who, whom) -> the address it was told last"""
         self.revoked: dict[str, str] = {}
         """The list of revoked certificates that each node was told last."""
+        self.silences: list[tuple[str, float, float]] = []
+        """For each blackout: the node, its end, and when older connections recover from it."""
+
+    async def blackout(self, name, seconds):
+        """Isolate a node briefly. TCP's backoff then silences its connections for as long again."""
+        end = trio.current_time() + seconds
+        self.silences.append((name, end, end + seconds))
+        self.isolate(name, [*self.handlers])
+        await trio.sleep(seconds)
+        self.heal()
 
     def isolate(self, name: str, others: list[str]) -> None:
         for other in others:
@@ -83,6 +95,8 @@ class Port:
         self._name = name
         self._calls: list[tuple[str, trio.CancelScope]] = []
         """Those under way, and to whom."""
+        self._spares: dict[str, float] = {}
+        """When each spare connection was opened."""
 
     async def serve(
         self,
@@ -122,19 +136,38 @@ class Port:
             if peer == name:
                 scope.cancel()
 
+    def _spare_age(self, name):
+        return trio.current_time() - self._spares.get(name, -math.inf)
+
+    def has_spare(self, name):
+        return self._spare_age(name) < spares.LIFETIME
+
+    async def open_spare(self, name, max_age):
+        with trio.move_on_after(spares.PROBE_TIMEOUT):
+            await self._hop(self._name, name)
+            await self._hop(name, self._name)
+            if name in self._network.handlers and self._spare_age(name) >= max_age:
+                self._spares[name] = trio.current_time()
+                return True
+        return False
+
     def call(
-        self, peer: str, request: bytes, timeout: float, *, bulk: bool = False
+        self, peer: str, request: bytes, timeout: float, *, bulk=False, spare=False
     ) -> Future[bytes]:
         del bulk
         if (self._name, peer) not in self._network.dialled:
             return Future.failed(Unreachable(f"no address of {peer} is known", sent=False))
         answer: Future[bytes] = Future()
-        self._network.nursery.start_soon(self._answer, answer, peer, request, timeout)
+        opened = self._spares[peer] if spare else -math.inf
+        self._network.nursery.start_soon(self._answer, answer, peer, request, timeout, opened)
         return answer
 
     async def _answer(
-        self, answer: Future[bytes], peer: str, request: bytes, timeout: float
+        self, answer: Future[bytes], peer: str, request: bytes, timeout: float, opened: float
     ) -> None:
+        for name, end, recovery in self._network.silences:
+            if name in {self._name, peer} and opened < end:
+                await trio.sleep_until(recovery)
         try:
             answer.set(await self._call(peer, request, timeout))
         except Unreachable as error:

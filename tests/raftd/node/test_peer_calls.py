@@ -24,10 +24,8 @@ class Answering:
     def __init__(self, answer: AnyMessage | Exception) -> None:
         self._answer = answer
 
-    def call(
-        self, peer: str, message: AnyMessage, timeout: float, *, bulk: bool = False
-    ) -> Future[AnyMessage]:
-        del peer, message, timeout, bulk
+    def call(self, peer: str, message: AnyMessage, timeout: float, **options) -> Future[AnyMessage]:
+        del peer, message, timeout, options
         if isinstance(self._answer, Exception):
             return Future.failed(self._answer)
         return Future.done(self._answer)
