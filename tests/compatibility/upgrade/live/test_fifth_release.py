@@ -60,12 +60,17 @@ def test_old_and_new_voters_renew_a_direct_lease_and_let_it_expire(earlier):
         wait_until(lambda: not leases(), "the lease expires", EXPIRY_PATIENCE_S)
 
 
-def test_a_rolling_upgrade_under_load_loses_no_lease():
+@pytest.mark.parametrize("earlier", [pytest.param(FIFTH, marks=pytest.mark.long), SIXTH])
+def test_a_rolling_upgrade_under_load_loses_no_lease(earlier):
     """Set UPGRADE_TTL_MS=2400 on an idle machine. The default survives a stall of the tests."""
     ttl_ms = int(os.environ.get("UPGRADE_TTL_MS", "10000"))
-    with cluster_of(FIFTH, 3).start() as cluster, ThreadPoolExecutor(6) as pool, ExitStack() as end:
+    with (
+        cluster_of(earlier, 3).start() as cluster,
+        ThreadPoolExecutor(6) as pool,
+        ExitStack() as end,
+    ):
         for node in cluster:
-            wait_for_level(FIFTH, node)
+            wait_for_level(earlier, node)
         holders = [end.enter_context(closing(Holder(x.socket, x.name, ttl_ms))) for x in cluster]
         is_over, done = threading.Event(), Counter()
         end.callback(is_over.set)
