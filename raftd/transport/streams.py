@@ -32,6 +32,7 @@ def wrap_tls(sock: socket.socket, context: ssl.SSLContext) -> ssl.SSLSocket:
     sock.setblocking(False)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 60)  # the default is two hours
     with suppress(OSError):  # a sandbox may not support it
         sock.setsockopt(socket.IPPROTO_TCP, _TCP_THIN_LINEAR_TIMEOUTS, 1)
     sock.getpeername()  # fails after a reset, where `wrap_socket` would leave its socket open
