@@ -127,7 +127,8 @@ class Agent:
     def publish_status(self, queue_status: str) -> None:
         """Publish this host's status in the queue. If the write fails, the next call retries it."""
         self.host.debug(f"state {self.state.name}, status in the queue: {queue_status}", "status")
-        if (place := self.tenure.place) is not None and place.state != queue_status:
+        place = self.tenure.place
+        if place is not None and (place.state != queue_status or place.is_state_in_doubt):
             with suppress(CallFailed):
                 self.queue.publish_status(place, queue_status)
 

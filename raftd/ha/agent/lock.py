@@ -31,6 +31,8 @@ class QueuePlace(AsyncLock):
 
     state = ""
     """The status text that was last published. Empty just after the lease was resumed."""
+    is_state_in_doubt = False
+    """Whether a later write of the status has failed. That write may still take effect."""
 
     @property
     def status(self) -> Status:

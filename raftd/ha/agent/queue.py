@@ -199,9 +199,11 @@ class Queue:
 
     def publish_status(self, place: QueuePlace, state: str) -> None:
         """Publish this host's status. An unchanged status is not written, so it keeps its time."""
-        if self.own(place).state != state:
+        if place.is_state_in_doubt or self.own(place).state != state:
+            place.is_state_in_doubt = True
             key = place_of(self.unit, place.lease)
             self.write(Put(key, state, lease=place.lease), only_if=[Compare(key, ">", created=0)])
+            place.is_state_in_doubt = False
         place.set_state(state)
 
     def delete_request(self, request: Item) -> None:
