@@ -4,7 +4,7 @@
 # Debian's own first: the package runs on it, and it is built with optimizations that others leave
 # out, which makes it half as fast again.
 ifndef PYTHON
-PYTHON := $(shell for p in /usr/bin/python3 python3.11 python3.12 python3.13 python3; do \
+PYTHON := $(shell for p in /usr/bin/python3 python3.11 python3.12 python3.13 python3.14 python3; do \
 	if $$p -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; \
 	then echo $$p; break; fi; done)
 endif

@@ -33,8 +33,8 @@ from pathlib import Path, PurePosixPath
 from bootstrap import INDEX, LOCK, CannotFetch, fetch
 
 WHEELS = Path(__file__).parent / "wheels"
-PYTHONS = ("cp311", "cp312", "cp313")
-"""The Pythons of Debian 12, Ubuntu 24.04 and Debian 13. The package has extensions for each."""
+PYTHONS = ("cp311", "cp312", "cp313", "cp314")
+"""The package has extensions for the Pythons of Debian 12 and 13 and of Ubuntu 24.04 and 26.04."""
 FROM_SOURCE = {"pynng"}
 """Packages whose extension is compiled for the Debian package: see CMakeLists.txt."""
 FROM_DEBIAN = {"cffi", "pycparser"}

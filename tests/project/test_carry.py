@@ -51,7 +51,7 @@ def lock(carry: Any, package: str, version: str, *contents: bytes) -> None:
     carry.LOCK.write_text(f"{package}=={version}{hashes}\n    # via raftd\n")
 
 
-PYTHONS = ("cp311", "cp312", "cp313")
+PYTHONS = ("cp311", "cp312", "cp313", "cp314")
 NAMES = [
     f"a_b-1.0-{python}-{abi}-{system}.whl"
     for python, abi in (*((each, each) for each in PYTHONS), ("cp313", "cp313t"))
