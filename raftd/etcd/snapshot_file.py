@@ -34,7 +34,7 @@ def write(file: BinaryIO, contents: Contents, progress: Callable[[int], object] 
     buckets[b"lease"] = _leases(contents)
     bbolt.write(file, buckets)
     file.seek(0)
-    file.write(hashlib.file_digest(file, "sha256").digest())  # type: ignore[arg-type]
+    file.write(hashlib.file_digest(file, "sha256").digest())  # type: ignore[call-overload]
 
 
 def _changes(contents: Contents, progress: Callable[[int], object]) -> Iterator[bbolt.Pair]:

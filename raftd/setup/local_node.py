@@ -64,7 +64,7 @@ class LocalNode:
         """Write the configuration with the additional settings `more`.
 
         A dotted name such as "limits.history_days" refers to a setting in a table."""
-        settings = dict(self._settings)
+        settings: dict[str, Any] = dict(self._settings)
         for name, value in more.items():
             table, dot, key = name.partition(".")
             settings[table] = {**settings.get(table, {}), key: value} if dot else value
@@ -78,7 +78,7 @@ class LocalNode:
         The administrator may have deleted the file, or prepared it for the cluster."""
         if new_file.is_trial(self.file) or ("members" in self.old and "listen" not in self.old):
             return
-        settings = self._kept | {"members": {self.name: ""}}
+        settings: dict[str, Any] = self._kept | {"members": {self.name: ""}}
         if "listen" in settings:  # a single node opens no plaintext port; `__init__` undoes this
             settings["listen"] = settings["listen"].removeprefix("tls+")
         new_file.write(self.file, _toml(settings), force=True, check_data=False)

@@ -26,9 +26,8 @@ def keys_put(log: LogView, after: int, applied_index: int) -> list[bytes] | None
             command = commands.decode_command(committed(entry, 0).body or b"")
         except (ValueError, RecursionError):
             return None
-        if isinstance(command, commands.OnBehalf):
-            command = command.command
-        if not isinstance(command, commands.Put):
+        put = command.command if isinstance(command, commands.OnBehalf) else command
+        if not isinstance(put, commands.Put):
             return None
-        keys.append(command.key)
+        keys.append(put.key)
     return keys
