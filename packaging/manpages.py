@@ -26,7 +26,7 @@ from raftd.journal import events as journal
 
 HERE = Path(__file__).parent
 SETTINGS = HERE.parent / "etc" / "raftd.toml"
-UNIT_FILE = HERE.parent / "docs" / "reference/unit-file.md"
+DOCS = HERE.parent / "docs"
 _GLOBAL = {"node", "socket", "output", "timeout"}
 _PART = re.compile(r"^@([A-Z_]+)@\n", re.MULTILINE)
 
@@ -198,15 +198,26 @@ def node_settings() -> Iterator[tuple[str, str | None, str]]:
             comment = []
 
 
-def unit_file() -> Iterator[str]:
-    """Yield docs/reference/unit-file.md as roff, without its title and the targets of its links."""
-    text = re.sub(r"\[([^]]+)\]\([^)]+\)", r"\1", UNIT_FILE.read_text(encoding="utf-8"))
-    for block in re.findall(r"```.*?```|\S.*?(?=\n\n|\Z)", text, re.DOTALL)[1:]:
+# ---- pages of the manual
+
+
+def _markdown(page: Path, *, as_sections: bool = False) -> Iterator[str]:
+    """Yield a page of the manual as roff, without its title and the targets of its links.
+
+    With `as_sections`, omit the introduction, and turn the headings into top-level sections.
+    """
+    text = re.sub(r"\[([^]]+)\]\([^)]+\)", r"\1", page.read_text(encoding="utf-8"))
+    body = text[text.index("\n## " if as_sections else "\n") :]
+    for block in re.findall(r"```.*?```|\S.*?(?=\n\n|\Z)", body, re.DOTALL):
         lines = block.replace("`", "").strip().splitlines()
         if block.startswith("```"):
             yield ".PP\n.RS 4\n.nf\n{}\n.fi\n.RE\n".format(escaped("\n".join(lines[1:])))
         elif block.startswith("## "):
-            yield f".SS {escaped(block[3:])}\n"
+            title = block[3:]
+            yield f".SH {escaped(title.upper())}\n" if as_sections else f".SS {escaped(title)}\n"
+        elif block.startswith("- "):
+            for item in "\n".join(lines)[2:].split("\n- "):
+                yield f".IP \\(bu 2\n{escaped(' '.join(item.split()))}\n"
         elif block.startswith("|"):
             for row in lines[2:]:
                 name, default, meaning = (escaped(each.strip()) for each in row.split("|")[1:4])
@@ -224,7 +235,8 @@ _PARTS: dict[str, Callable[[], Iterator[str]]] = {
     "RAFTD_STATUSES": raftd_statuses,
     "EVENTS": events,
     "SETTINGS": settings,
-    "UNIT_FILE": unit_file,
+    "UNIT_FILE": lambda: _markdown(DOCS / "reference/unit-file.md"),
+    "DATA_DIRECTORY": lambda: _markdown(DOCS / "reference/data-directory.md", as_sections=True),
 }
 
 if __name__ == "__main__":
