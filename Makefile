@@ -16,46 +16,72 @@ UPGRADE ?= --upgrade
 PIP_COMPILE = $(BIN)/pip-compile --quiet $(UPGRADE) --generate-hashes --allow-unsafe --strip-extras \
 	--no-config --no-emit-index-url --no-emit-find-links --no-emit-trusted-host --pip-args=--isolated
 
-.PHONY: help demo test test-short test-long test-mutations test-stalls test-upgrade test-clients test-all test-explore check fix simulate bench bench-stress bench-growth bench-failover bench-pacemaker docs deb release release-check test-system test-system-all test-chaos test-damage test-fence test-disks test-model lock clean
+.PHONY: help demo check fix test test-short clean \
+	test-long test-all test-mutations test-explore test-stalls test-upgrade test-clients test-model \
+	test-power simulate test-system test-system-all test-chaos test-damage test-fence test-disks \
+	test-arm64 bench bench-growth bench-stress bench-failover bench-pacemaker \
+	docs picture deb release release-check lock
 .DELETE_ON_ERROR:
 
+define HELP
+Usage: make TARGET [OPTION=VALUE]...
+
+Everyday work:
+  demo             Run three local nodes, write a key, and kill the leader.
+  check            Check the format, lint rules, types and import layers.
+  fix              Format the code, and apply the linter's fixes.
+  test             Run the checks and the short tests (up to 3 minutes).
+  clean            Remove .venv and all other generated files.
+
+Longer tests:
+  test-long        Run the real-time tests, and more seeds.
+  test-all         Run both test and test-long.
+  test-mutations   Break each safety rule, and expect a failure. ONLY=agent/
+  test-explore     Run the property tests with new random examples.
+  test-stalls      Freeze the processes of other tests at random times.
+                   TARGET=test or TESTS=FILES, SEED= EVERY=15
+  test-upgrade     Upgrade real nodes of the earlier releases.
+  test-clients     Test the etcd port with real clients. QUICK=1
+  test-model       Check the models of commit promises and sessions. ONLY=
+  test-power       Simulate power cuts under real nodes (as root). COUNT=
+  simulate         Simulate clusters. SEEDS=1000, SEED=7 or MUTATIONS=1
+
+Tests on booted hosts (as root):
+  test-system      Test the packages on Debian 12 and 13.
+  test-system-all  Also run the slow package tests.
+  test-chaos       Run services under random faults, or under routine commands.
+                   SEED= MINUTES= SUITE=trixie MIXED=1 ROUTINE=1 COMMANDS=300
+  test-damage      Check the status after random damage to files and units.
+                   SEED= COUNT=40 SUITE=trixie ONLY=REGEX
+  test-fence       Test fencing with watchdogs in QEMU. FENCE_MINUTES=
+  test-disks       Test replicated disks with DRBD in QEMU.
+                   SEED= MINUTES= SUITE=trixie ONLY= FAULTS=
+  test-arm64       Build and try the package in an emulated arm64 guest.
+                   REUSE=1 skips the build.
+
+Benchmarks:
+  bench            Compare raftd with etcd. QUICK=1 ONLY=put-100,get-100
+  bench-growth     Measure how cost grows with the workload. FULL=1
+  bench-stress     Measure leases under load and on bad disks (as root).
+                   ONLY= SECONDS=
+  bench-failover   Compare failover with keepalived (as root).
+                   ONLY=power-cut,partition ROUNDS= TTL= SUITE=trixie
+                   MINUTES= (of load) LENGTHS="1.8 2" (seconds of each pause)
+  bench-pacemaker  Measure Pacemaker's failover time and memory (as root).
+
+Build and release:
+  docs             Build the manual in build/docs/html.
+  picture          Regenerate the README's docs/top.svg (as root).
+  deb              Build the Debian packages in dist/.
+  release          Build all release files in dist/release. KEY=FINGERPRINT
+                   adds a signed apt repository; REPOSITORY=DIR extends one.
+  lock             Pin the newest dependencies (needs the network).
+
+Start with `make demo` or `make test`. CONTRIBUTING.md has the details.
+endef
+
 help:
-	@echo 'make demo    three nodes on this machine: write, read, kill the leader, look again'
-	@echo 'make test    all checks, the deterministic tests, and a few smoke tests; up to 3 minutes'
-	@echo 'make test-long   the tests in real time, and more seeds; test-all: both'
-	@echo 'make test-mutations   breaks each safety rule, and expects its short test to fail; ONLY=agent/'
-	@echo 'make test-stalls   TARGET=test or TESTS=FILES, while their processes are frozen now and then;'
-	@echo '             SEED=, EVERY=15'
-	@echo 'make test-upgrade   real nodes and programs of the earlier releases, taken from git'
-	@echo 'make test-explore   the property tests with new random examples'
-	@echo 'make test-clients   the etcd port with real clients, and against a real etcd; QUICK=1'
-	@echo 'make check   format, lint, types, architecture; changes nothing'
-	@echo 'make fix     format, and mend what can be mended by itself'
-	@echo 'make simulate SEEDS=10000, or SEED=7 for one with its trace, or MUTATIONS=1'
-	@echo 'make bench   raftd and etcd in turns, with ratios; QUICK=1 for a minute, ONLY=put-100,get-100'
-	@echo 'make bench-stress   short leases under each client load, on bad disks (as root); ONLY=, SECONDS='
-	@echo 'make bench-growth   how cost grows with keys, sizes, connections, nodes, uptime; FULL=1'
-	@echo 'make bench-failover   failover on booted hosts, beside keepalived (as root);'
-	@echo '             ONLY=power-cut,partition, ROUNDS=, MINUTES= of load, TTL=, SUITE=trixie,'
-	@echo '             LENGTHS="1.8 2" seconds of blackouts and pauses'
-	@echo 'make bench-pacemaker   failover time and memory of Pacemaker on the same hosts (as root)'
-	@echo 'make docs    the manual as a searchable site, in build/docs/html'
-	@echo 'make deb     the Debian packages, in dist/'
-	@echo 'make release   packages, wheel, source archive and checksums, in dist/release; with'
-	@echo '             KEY=FINGERPRINT also a signed apt repository; REPOSITORY=DIR extends one'
-	@echo 'make test-system   those packages in booted Debian systems (as root); test-system-all: also'
-	@echo '             the tests that take long'
-	@echo 'make test-chaos   elected services on booted hosts, under random faults (as root); SEED=,'
-	@echo '             MINUTES=, SUITE=trixie, MIXED=1 (one host runs raftd 0.5.0); with ROUTINE=1,'
-	@echo '             COMMANDS=300 commands that change, copy and retire setups, without faults'
-	@echo 'make test-damage   damages files and units on booted hosts, and reboots them if the status'
-	@echo '             stays OK (as root); SEED=, COUNT=40, SUITE=trixie, ONLY=REGEX'
-	@echo 'make test-fence   fencing with a watchdog in QEMU, and under load (as root); FENCE_MINUTES='
-	@echo 'make test-disks   replicated disks with DRBD in QEMU (as root); SUITE=trixie, ONLY=, FAULTS=,'
-	@echo '             SEED=, MINUTES='
-	@echo 'make test-model   checks the models of commit promises and of sessions with spin; some minutes'
-	@echo 'make lock    pin the newest dependencies (network)'
-	@echo 'make clean   remove .venv and everything else that was generated'
+	@: $(info $(HELP))
 
 demo: $(VENV)/raftd.stamp
 	@$(BIN)/python packaging/demo.py
@@ -101,6 +127,9 @@ test-upgrade: $(VENV)/dev.stamp
 # It fetches the programs that it needs into the user's cache, and runs them on loopback.
 test-clients: $(VENV)/dev.stamp
 	RAFTD_TEST_CLIENTS=1 $(PYTEST) $(if $(QUICK),-m 'not long') tests/system/clients
+
+test-power: $(VENV)/dev.stamp
+	unshare --mount $(BIN)/python -m tests.system.power $(call option,COUNT,count)
 
 test-model:
 	$(PYTHON) -m tests.simulation.model $(ONLY)
@@ -206,6 +235,9 @@ test-disks: deb $(VENV)/dev.stamp
 		$(call option,SUITE,suite) $(call option,FAULTS,faults) $(call option,SEED,seed) \
 		$(call option,MINUTES,minutes)
 
+test-arm64: $(VENV)/dev.stamp
+	$(BIN)/python -m tests.hosts.arm64 $(if $(REUSE),--reuse)
+
 bench-failover: deb $(VENV)/dev.stamp
 	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.package.failover \
 		$(ONLY) $(call option,ROUNDS,rounds) $(call option,SECONDS,seconds) \
@@ -214,6 +246,9 @@ bench-failover: deb $(VENV)/dev.stamp
 
 bench-pacemaker: deb $(VENV)/dev.stamp
 	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.package.pacemaker
+
+picture: deb $(VENV)/dev.stamp
+	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.package.picture
 
 test-system-all: deb $(VENV)/dev.stamp
 	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(PYTEST) tests/hosts/package

@@ -193,6 +193,17 @@ def test_make_has_each_target(target: str) -> None:
     assert done.returncode == 0, done.stderr.decode()
 
 
+def test_make_help_lists_each_public_target_in_aligned_columns() -> None:
+    text = (REPOSITORY / "Makefile").read_text().replace("\\\n", "")
+    targets = set(re.findall(r"(?m)^([a-z][\w-]*):", text))
+    assert targets == set(re.findall(r"(?m)^\.PHONY:(.*)", text)[0].split())
+    shown = text.partition("define HELP\n")[2].partition("endef")[0]
+    listed = re.findall(r"(?m)^  (\S+)", shown)
+    assert sorted(listed) == sorted(targets - {"help", "test-short", "release-check"})
+    assert len({len(start) for start in re.findall(r"(?m)^  \S* +", shown)}) == 1
+    assert max(map(len, shown.splitlines())) <= 80
+
+
 def test_the_debian_package_has_the_version_of_the_programs() -> None:
     first = (REPOSITORY / "debian" / "changelog").read_text().partition("\n")[0]
     assert re.match(rf"raftd \({re.escape(raftd.__version__)}(\+local\d+)?\) ", first)
