@@ -8,8 +8,11 @@ import pytest
 
 from tests.support.paths import REPOSITORY
 
+TRACES = "docs/design/traces.md"
+PAGES = ("ARCHITECTURE.md", "CONTRIBUTING.md", TRACES)
 
-@pytest.mark.parametrize("page", ["ARCHITECTURE.md", "CONTRIBUTING.md", "docs/design/releasing.md"])
+
+@pytest.mark.parametrize("page", [*PAGES, "docs/design/releasing.md"])
 def test_each_source_file_exists(page):
     paths = re.findall(r"`(\w+/[\w/]+\.py)`", (REPOSITORY / page).read_text())
     assert paths
@@ -17,8 +20,18 @@ def test_each_source_file_exists(page):
         assert (REPOSITORY / path).exists() or (REPOSITORY / "raftd" / path).exists(), path
 
 
+@pytest.mark.parametrize("page", PAGES)
+def test_each_name_is_in_the_file_that_follows_it(page):
+    names = re.findall(r"`([\w.]+)`\s\(`([\w/]+)\.py`\)", (REPOSITORY / page).read_text())
+    assert names
+    for name, path in names:
+        module = path if (REPOSITORY / f"{path}.py").exists() else f"raftd/{path}"
+        source = (REPOSITORY / f"{module}.py").read_text()
+        assert set(name.split(".")) <= set(re.findall(r"\w+", source)), (name, path)
+
+
 def test_each_step_of_a_write_and_of_a_failover_exists():
-    text = (REPOSITORY / "ARCHITECTURE.md").read_text()
+    text = (REPOSITORY / TRACES).read_text()
     steps = re.findall(r"(?m)^\| `([\w.]+)` \| `([\w/]+)\.py` \|", text)
     assert len(steps) > 50
     for function, path in steps:

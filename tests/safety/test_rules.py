@@ -13,6 +13,7 @@ from tests.support.paths import REPOSITORY
 
 def test_each_invariant_of_the_architecture_has_a_rule():
     section = (REPOSITORY / "ARCHITECTURE.md").read_text().partition("\n## Invariants\n")[2]
+    section = section.partition("\n## ")[0]
     items = [" ".join(each.split()) for each in re.findall(r"(?m)^- (.+(?:\n  .+)*)", section)]
     quotations = [rule.rule for name, rule in RULES.items() if name.startswith("invariants/")]
     for item in items:
