@@ -84,8 +84,6 @@ def raftctl_reference() -> Iterator[str]:
     for title, names in raftctl.sections.items():
         yield f"## {title}"
         yield from _commands(manpages.commands_of(raftctl, "raftctl", names))
-    yield "## Exit statuses and environment"
-    yield f"```text\n{manpages.notes_of(raftctl)}\n```"
 
 
 def raftd_reference() -> Iterator[str]:

@@ -13,7 +13,6 @@ import click
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.options import Group
 from raftd import __version__
-from raftd.ha.base import exit_codes
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, ReaderGone
 from raftd.ha.base.text import clean
@@ -64,22 +63,14 @@ _COMMANDS = {
 }
 """The commands by task, in the order of the help and of the manual page."""
 _EXAMPLES = """
-raftctl status                    show cluster health and fault tolerance
-raftctl doctor                    diagnose problems and suggest fixes
-raftctl units                     show which host runs each service
-raftctl explain nginx             show why nginx last moved to another host
-raftctl kv put app/mode blue      set a key in the replicated store
-raftctl log tail -f               watch entries being committed and applied
-raftctl --node node2 -o json status | jq .writable
+raftctl status            show cluster health and fault tolerance
+raftctl doctor            diagnose problems and suggest fixes
+raftctl units             show which host runs each service
+raftctl explain nginx     show why nginx last moved to another host
 """
+_NOTES = """Run `raftctl COMMAND --help` for a command's options and examples.
+See `man raftctl` for exit statuses, environment variables and completion."""
 _COMPLETION = "_RAFTCTL_COMPLETE"
-_NOTES = f"""Exit codes:
-{exit_codes.as_help()}
-
-To enable completion in bash: eval "$({_COMPLETION}=bash_source raftctl)"
-For zsh or fish, use zsh_source or fish_source instead of bash_source.
-Set RAFTCTL_DEBUG=1 to print a traceback after an unexpected error.
-Output to a terminal is colored unless NO_COLOR is set."""
 
 
 @click.group(
@@ -93,14 +84,9 @@ Output to a terminal is colored unless NO_COLOR is set."""
 @click.version_option(__version__, prog_name="raftctl", message="%(prog)s %(version)s")
 @click.pass_context
 def root(ctx: click.Context) -> None:
-    """Monitor and manage a raftd high-availability cluster.
+    """Control raftd, a Raft consensus daemon with high availability for systemd services.
 
-    raftd runs each service, floating address (virtual IP) or scheduled job on one host at a time,
-    and fails over to another host if that host fails. The hosts share a replicated key-value store
-    with locks and an etcd-compatible API.
-
-    raftctl connects to the node on this host, which does not have to be the leader. If several
-    nodes run on this host, select one with --node, --socket or RAFTD_SOCKET.
+    raftctl connects to the node on this host, which need not be the leader.
     """
     ctx.ensure_object(CommandSession)
 

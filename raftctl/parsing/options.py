@@ -86,7 +86,7 @@ def _global_options() -> list[click.Option]:
 
 
 class _WithGlobalOptions(click.Command):
-    """A command with the global options. `examples` and `notes` are shown after the options."""
+    """A command with the global options. `examples` and `notes` end its help."""
 
     def __init__(self, *args: Any, examples: str = "", notes: str = "", **kwargs: Any) -> None:
         kwargs["context_settings"] = SETTINGS | kwargs.get("context_settings", {})
@@ -103,13 +103,13 @@ class _WithGlobalOptions(click.Command):
             for param in self.get_params(ctx)
             if isinstance(param, click.Option) and id(param) not in shared
         ]
-        if isinstance(self, click.Group):
-            self.format_commands(ctx, formatter)
         for title, params in (("Options", own), ("Global options", self._global)):
             records = [record for param in params if (record := param.get_help_record(ctx))]
             if records:
                 with formatter.section(title):
                     formatter.write_dl(records)
+        if isinstance(self, click.Group):  # last, because a terminal shows the end of a long help
+            self.format_commands(ctx, formatter)
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         if self._examples:

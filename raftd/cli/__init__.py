@@ -53,11 +53,9 @@ class _Commands(click.Group):
 )
 @click.version_option(__version__, prog_name="raftd", message="%(prog)s %(version)s")
 def cli() -> None:
-    """Set up, run and recover the nodes of a high-availability cluster.
+    """Raft consensus daemon with high availability for systemd services.
 
-    raftd is a high-availability cluster manager for Debian. It runs services, floating addresses
-    (virtual IPs) and timers on at most one host, and fails them over when that host fails. The
-    hosts share a Raft-replicated key-value store that supports etcd's v3 API.
+    These commands set up, run and recover the nodes of a cluster.
 
     \b
     Try it on one host, as any user:  raftd cluster --data-dir ~/raftd-demo

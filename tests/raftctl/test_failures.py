@@ -18,6 +18,7 @@ from raftd.varlink.protocol import INTERFACES, interface_text
 from tests.raftctl.conftest import Raftctl
 from tests.support.canned import base64
 from tests.support.fake_daemon import SILENCE, Error, FakeDaemon, Raw
+from tests.support.paths import REPOSITORY
 
 _REASON = {"reason": "because"}
 
@@ -186,10 +187,10 @@ def test_every_error_of_the_interfaces_has_a_sentence() -> None:
         }
 
 
-def test_every_exit_code_is_in_the_help(raftctl: Raftctl) -> None:
-    shown = raftctl("--help").text
-    for code, meaning in exit_codes.MEANINGS.items():
-        assert f"  {code:3d}  {meaning}\n" in shown
+def test_every_exit_code_is_in_the_manual() -> None:
+    page = (REPOSITORY / "docs/reference/command-line.md").read_text()
+    section = page.partition("\n### raftctl\n")[2].partition("\n#")[0]
+    assert [code for code in exit_codes.ExitCode if f"\n| {code} |" not in section] == []
     assert set(exit_codes.MEANINGS) == set(exit_codes.ExitCode)
 
 

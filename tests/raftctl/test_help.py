@@ -61,6 +61,15 @@ def test_the_help_lists_each_command_once_below_its_task(raftctl: Raftctl) -> No
     assert "`raftd init`" in sections["Cluster administration"]
 
 
+def test_the_help_ends_with_the_commands_and_a_few_examples(raftctl: Raftctl) -> None:
+    text = raftctl("--help").text
+    titles = re.findall(r"(?m)^(\w.*):$", text)
+    assert titles == ["Options", "Global options", *root.sections, "Examples"]
+    end = text.partition("Examples:\n")[2].splitlines()
+    assert len(end) <= 8
+    assert "`man raftctl`" in end[-1]
+
+
 def _examples(raftctl: Raftctl, path: tuple[str, ...]) -> list[list[str]]:
     """The words after `raftctl` in each line of the examples, up to a pipe or a remark."""
     section = raftctl(*path, "-h").text.partition("Examples:\n")[2].partition("\n\n")[0]
