@@ -181,17 +181,44 @@ def test_the_index_lists_every_page() -> None:
     assert sorted((DOCS / name).resolve() for name in listed) == sorted(expected)
 
 
-def test_the_pages_and_sections_that_the_package_refers_to_exist() -> None:
+def package_text() -> str:
+    """Return the text of all files whose messages or comments can refer to the manual."""
     patterns = ("raftd/**/*.py", "raftd/**/*.varlink", "raftctl/**/*.py", "debian/*raftd*.*")
     patterns += ("etc/*.toml", "packaging/*.py", "packaging/*.catalog", "Makefile")
     patterns += tuple(f"packaging/{each}/*" for each in ("bin", "man", "monitoring", "needrestart"))
     text = "".join(file.read_text() for each in patterns for file in REPOSITORY.glob(each))
+    return text.replace("\\-", "-")
+
+
+def test_the_pages_and_sections_that_the_package_refers_to_exist() -> None:
     pattern = r'(?:"([A-Z][\w ]+)" in )?(?<![\w-])([a-z/-]+\.md)\b'
-    references = re.findall(pattern, text.replace("\\-", "-"))
+    references = re.findall(pattern, package_text())
     assert any(section for section, _ in references)
     for section, path in references:
         page = (DOCS / path.rpartition("docs/")[2]).read_text()
         assert not section or f"# {section}\n" in page, (section, path)
+
+
+@pytest.mark.system
+def test_the_manual_has_each_cited_section_of_a_man_page(tmp_path: Path) -> None:
+    subprocess.run([sys.executable, REPOSITORY / "packaging/manpages.py", tmp_path], check=True)
+    manual = "".join(page.read_text() for page in DOCS.rglob("*.md"))
+    text = re.sub(r'[\s#"`]+', " ", package_text() + manual)  # A citation can span lines.
+    pattern = r"((?:[A-Z][A-Z-]+ )+)(?:in|section of) (?:man (raft\w+)|(raft[\w.-]+)\(\d\))"
+    cited = {(title.strip(), one or other) for title, one, other in re.findall(pattern, text)}
+    assert ("OLD COPIES", "raftd") in cited
+    for title, name in cited:
+        (man_page,) = tmp_path.glob(f"{name}.[0-9]")
+        assert f".SH {title}\n" in man_page.read_text().replace("\\-", "-"), (title, name)
+        assert re.search(rf"(?im)^##+ {title}(e?s)?$", manual), f"the manual lacks {title}"
+
+
+def test_the_table_of_ports_has_each_default() -> None:
+    files = ("etc/raftd.toml", "raftd/config/short_address.py", "raftd/ha/disk/adding.py")
+    text = "".join((REPOSITORY / name).read_text() for name in files)
+    defaults = re.findall(r"(?:\.\d+:|_PORT = .*?)(\d{4})\b", text)
+    listed = re.findall(r"(?m)^\| TCP (\d+)", (DOCS / "reference/ports.md").read_text())
+    assert set(listed) == set(defaults)
 
 
 def test_the_table_of_raftds_keys_has_each_one() -> None:
