@@ -1,3 +1,6 @@
+/* Sphinx ignores "won't", but splits it first, and then finds no page that contains "won". */
+for (const word of stopwords) for (const part of word.split("'")) stopwords.add(part);
+
 /* Ranks each page by the heading that best matches the query, and links to that heading.
    By default, Sphinx lists the pages alphabetically if any heading has any word of the query. */
 var Scorer = {

@@ -56,7 +56,7 @@ def test_the_getting_started_tutorial(system, shared, tmp_path):
 
 
 def test_two_servers_and_a_host_that_only_votes(hosts):
-    follow(recipe("Two servers"), hosts)
+    follow(recipe("Two nodes"), hosts)
     voter = hosts["node3"]
     voter.until("raftctl status --check")
     holder = "none"
