@@ -1,3 +1,3 @@
-"""raftd: a high-availability cluster manager with a Raft-replicated key-value store."""
+"""raftd: a Raft consensus daemon with high availability for systemd services."""
 
 __version__ = "0.6.0"

@@ -20,6 +20,8 @@ from typing import Any, Self
 import pytest
 
 import raftd
+from raftctl.cli import root
+from raftd.cli import cli
 from raftd.exit_status import ExitStatus
 from tests.support.paths import REPOSITORY
 
@@ -260,3 +262,12 @@ def test_the_demo_passes() -> None:
     )
     assert done.returncode == 0, done.stdout + done.stderr
     assert "The demo passed all checks" in done.stdout
+
+
+def test_the_product_has_one_description() -> None:
+    project = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())["project"]
+    files = ("README.md", "docs/index.md", "debian/control", "packaging/man/raftd.8.in")
+    texts = {name: (REPOSITORY / name).read_text() for name in files}
+    texts |= {"raftd --help": cli.help, "raftctl --help": root.help}
+    for name, text in texts.items():
+        assert project["description"] in " ".join(text.split()), name
