@@ -25,7 +25,8 @@ PACKAGE = "RAFTD_PACKAGE"
 PACKAGES = (
     "systemd,systemd-sysv,dbus,libnghttp2-14,openssl,python3,python3-anyio,python3-cffi-backend"
 )
-SUITES = ("bookworm", "trixie")
+SUITES = tuple(os.environ.get("RAFTD_SUITES", "").split()) or ("bookworm", "trixie")
+"""The Debian releases to test. The first one gets the most tests."""
 TOOLS = ("mmdebstrap", "systemd-nspawn", "nsenter", "unshare", "ip", "dpkg-deb")
 MEMORY = Path("/dev/shm")
 _COPIES = itertools.count(1)
