@@ -130,7 +130,7 @@ def test_a_source_archive_is_unpacked(carry: Any, tmp_path: Path) -> None:
 def test_wheels_with_different_versions_of_a_module_stop_the_build(
     carry: Any, tmp_path: Path
 ) -> None:
-    contents = [wheel({"a_b/__init__.py": f"x = {n}"}) for n in (1, 2, 3)]
+    contents = [wheel({"a_b/__init__.py": f"x = {python!r}"}) for python in PYTHONS]
     for python, content in zip(PYTHONS, contents, strict=True):
         (carry.WHEELS / f"a_b-1.0-{python}-{python}-manylinux_2_17_{MACHINE}.whl").write_bytes(
             content

@@ -21,6 +21,7 @@ from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.state_machine.readers import first_answers
 from raftd.state_machine.state_machine import Committed
 from raftd.storage.files import Files
+from tests.support.database import memory_database
 
 POSITION = "CREATE TABLE position (last_applied_index INTEGER, context BLOB)"
 Watch = Callable[[Sequence[Committed], Sequence[bytes]], None]
@@ -33,7 +34,7 @@ class Machine:
     def __init__(self, files: Files) -> None:
         self.files = files
         self.watch: Watch = lambda batch, results: None
-        database = _open()
+        database = memory_database()
         database.execute("PRAGMA page_size = 512")
         database.execute(POSITION)
         for statement in (*answers.SCHEMA.values(), *KeyValueTables.schema.values()):
@@ -191,12 +192,8 @@ def _hash(database: sqlite3.Connection) -> int:
     return content_hash(database, formats.hashed_tables(database, KeyValueTables()))
 
 
-def _open() -> sqlite3.Connection:
-    return sqlite3.connect(":memory:", isolation_level=None)
-
-
 def _load(image: bytes) -> sqlite3.Connection:
-    database = _open()
+    database = memory_database()
     database.deserialize(image)
     return database
 

@@ -94,7 +94,7 @@ def test_what_clients_write_in_their_own_ways():
         (b'{"compare": [{"version": 1e999999999}]}', "must be a 64-bit integer"),
         (b'{"compare": [{"version": 1, "value": ""}]}', "has both version and value"),
         (b'{"success":[{"request_txn":' * 50 + b"{}" + b"}]}" * 50, "nested too deeply"),
-        (b"[" * 19_000, "nested too deeply"),
+        (b"[" * 19_000, "nested too deeply|not valid JSON"),  # Python 3.14 can parse this deep.
         (b"[" + b"{}," * 500_000, "more than 20000 JSON values"),
         (b"9" * 100_000, "a number that is too large"),
     ],

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 from click.testing import CliRunner, Result
@@ -84,7 +85,8 @@ def value(directory: Path, key: bytes) -> bytes:
     file = disk.snapshot_file
     assert file is not None
     query = "SELECT value FROM events JOIN items ON event = id WHERE items.key = ?"
-    row = sqlite3.connect(file).execute(query, (key,)).fetchone()
+    with closing(sqlite3.connect(file)) as connection:
+        row = connection.execute(query, (key,)).fetchone()
     disk.close()
     return bytes(row[0])
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import sqlite3
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
@@ -41,6 +40,7 @@ from raftd.state_machine.state_machine import Committed
 from raftd.storage.disk import SegmentInfo
 from raftd.varlink.handlers import Handlers
 from tests.raftd.varlink.fake_leases import FakeLeases
+from tests.support.database import memory_database
 
 T = TypeVar("T")
 
@@ -105,9 +105,7 @@ class FakeNode:
         self.feature_level = 2
         self.has_own_keys = False
         self._tables = KeyValueTables()
-        self._cursor = sqlite3.connect(
-            ":memory:", isolation_level=None, check_same_thread=False
-        ).cursor()
+        self._cursor = memory_database().cursor()
         for statement in self._tables.schema.values():
             self._cursor.execute(statement)
         self.log: list[LogEntry] = []

@@ -126,7 +126,7 @@ def test_a_directory_that_cannot_be_made(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(SocketError, match=r"\(.*/file\)"):
         SocketFile(tmp_path / "file" / "raftd.sock", None)
-    with pytest.raises(SocketError, match="null byte"):
+    with pytest.raises(SocketError, match="embedded null"):
         SocketFile(tmp_path / "a\0b", None)
 
 
