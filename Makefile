@@ -146,7 +146,7 @@ check: $(VENV)/dev.stamp
 	$(BIN)/lint-imports
 
 fix: $(VENV)/dev.stamp
-	$(BIN)/ruff check --fix .
+	$(BIN)/ruff check --fix-only .
 	$(BIN)/ruff format .
 
 SEEDS ?= 1000
