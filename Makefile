@@ -176,6 +176,7 @@ docs: $(VENV)/docs.stamp
 	$(BIN)/python packaging/manual_sources.py build/docs/source
 	$(BIN)/python -m sphinx --quiet --fail-on-warning --conf-dir packaging/manual \
 		--doctree-dir build/docs/doctrees build/docs/source build/docs/html
+	if command -v node >/dev/null; then node packaging/manual/check_search.js build/docs/html; fi
 	@echo 'The manual is at file://$(CURDIR)/build/docs/html/index.html'
 
 # The package is built from a copy: the build changes nothing in the source tree.
