@@ -64,7 +64,7 @@ def test_installed_by_apt_kept_by_removal_gone_after_a_purge(machine: Machine) -
 
     host.sh("mkdir -p /var/backups/raftd/node1 && echo x >/var/backups/raftd/node1/saved.db")
     host.run("apt-get", "purge", "--yes", "raftd")
-    left = host.sh("find / -xdev -name '*raftd*' -not -path '/proc/*' 2>/dev/null | sort")
+    left = host.sh("find / /run -xdev -name '*raftd*' -not -path '/proc/*' 2>/dev/null | sort")
     allowed = (
         *("/var/backups/raftd", "/var/lib/apt", "/var/lib/systemd", "/var/log", "/var/tmp"),
         *("/tmp/systemd-private", "/var/cache", "/sys/"),
