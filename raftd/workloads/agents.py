@@ -109,6 +109,8 @@ class Report(NamedTuple):
     """The host's last failure was a start that never passed the check."""
     awaited_holder: str = ""
     """The node whose hold from before a restore or recovery keeps this host from starting."""
+    version: str = ""
+    """The version of raftd that the agent runs. Empty for 0.5.0 and earlier."""
 
     @property
     def control_of(self) -> dict[str, str]:

@@ -10,6 +10,7 @@ from shlex import quote
 
 from msgspec.structs import replace
 
+from raftd import __version__
 from raftd.api.diagnosis import disk_users, disks, services
 from raftd.api.diagnosis.reading import Workloads
 from raftd.findings import CLUSTER, Finding, finding
@@ -37,6 +38,7 @@ def findings(workloads: Workloads, status: ClusterStatus, own_ms: int) -> Iterat
         yield from disk_users.findings(unit, service, used, now_ms)
     yield from workloads.bundle
     yield from services.unused_files(workloads.units)
+    yield from _agent_versions(workloads, status)
     for job, run in workloads.jobs.items():
         lost = jobs.why_lost(run, _sighting(run, workloads, status))
         yield from _job(job, run._replace(lost=lost), now_ms)
@@ -60,6 +62,22 @@ def mark_muted(found: list[Finding], workloads: Workloads, now_ms: int) -> Itera
     for each in found:
         is_muted = any(mute.covers(each.code, each.severity, each.subject) for mute in current)
         yield replace(each, muted=is_muted)
+
+
+def _agent_versions(workloads: Workloads, status: ClusterStatus) -> Iterator[Finding]:
+    """Report the agents of another version. Nodes of another version cause the finding anyway."""
+    current = {each.name for each in status.members if each.version == __version__}
+    hosts: dict[str, list[str]] = {}
+    for unit, service in workloads.units.items():
+        for each in service.candidates:
+            report = service.report(each)
+            if each.node in current and report.phase and report.version != __version__:
+                hosts.setdefault(each.node, []).append(unit)
+    if hosts:
+        listed = "; ".join(f"on {node}: {', '.join(hosts[node])}" for node in sorted(hosts))
+        cause = f"the nodes run raftd {__version__}, but some agents run another version; {listed}"
+        command = "systemctl reload 'raftd-elect@*.service'"
+        yield finding("versions-mixed", CLUSTER, cause, command, min(hosts))
 
 
 def _job(job: str, run: Run, now_ms: int) -> Iterator[Finding]:

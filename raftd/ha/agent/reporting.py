@@ -7,6 +7,7 @@ from functools import partial
 from shlex import join, quote
 from typing import NamedTuple
 
+from raftd import __version__
 from raftd.client.values import Put
 from raftd.errors import CallFailed
 from raftd.ha.agent.inspection import Inspection
@@ -105,6 +106,7 @@ class Reporting:
             reset_ms=self._reset_ms,
             exclusive=bool(self._settings.check and self._settings.check.exclusive),
             boot=self._boot,
+            version=__version__,
             check_digest=self._check_digest,
             unprotected=runner.external.problems,
             kills_slices=True,

@@ -11,7 +11,8 @@ from tests.compatibility.upgrade.agents import inherited_eligibility
 from tests.compatibility.upgrade.history import FIFTH, PREVIOUS
 from tests.hosts.package import debian
 from tests.hosts.package.elected import ELECT
-from tests.hosts.package.findings import no_false_alarms
+from tests.hosts.package.findings import findings_of, no_false_alarms
+from tests.hosts.package.pages import DOCS
 from tests.hosts.package.test_earlier_agents import ONLY_THE_FIRST_IS_SHORT
 from tests.support.waiting import EXPIRY_PATIENCE_S, wait_until
 
@@ -138,6 +139,23 @@ def test_an_upgrade_interrupts_nothing_and_the_old_agents_fail_over(old_hosts, a
     assert invocations(hosts, agents) == processes
     for host in hosts.values():
         assert "Traceback" not in host.journal("--unit=raftd*")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("old_hosts", [PREVIOUS], indirect=True)
+def test_the_versions_are_mixed_until_the_last_agent_is_reloaded(old_hosts):
+    hosts, first = old_hosts, old_hosts["node1"]
+    elect(hosts, "15s")
+    runs = invocations(hosts, RUNNING)
+    for host in hosts.values():
+        host.sh("dpkg -i /shared/raftd.deb; raftctl --timeout 60 restart")
+    for node, host in hosts.items():
+        first.until(f"raftctl -o json doctor | grep 'another version; on {node}'")
+        (mixed,) = (each for each in findings_of(first) if each["code"] == "versions-mixed")
+        assert f"# {mixed['command']}\n" in (DOCS / "operations/upgrade.md").read_text()
+        host.sh(mixed["command"])
+    first.until("raftctl status --check")
+    assert invocations(hosts, RUNNING) == runs
 
 
 def elect_with_failures(hosts):

@@ -5,6 +5,7 @@ import random
 import pytest
 import trio
 
+from raftd import __version__
 from raftd.api.api import Api
 from raftd.api.base.access import DAEMON
 from raftd.api.kv.store import Store
@@ -54,8 +55,8 @@ class Agent:
     async def say(self, state):
         await self._put(keys.place_of(UNIT, self.lease), state)
 
-    async def report(self, phase, units=SET, **fields):
-        value = agents.encode(Report(phase, units, **fields))
+    async def report(self, phase, units=SET, version=__version__, **fields):
+        value = agents.encode(Report(phase, units, version=version, **fields))
         await self._put(keys.report_of(UNIT, self.lease), value)
 
     async def _put(self, key, value):
@@ -166,6 +167,22 @@ async def test_what_agents_report(autojump_clock, tmp_path):
             for each in seen.values():
                 assert words in f"{each.cause} {each.command}"
                 assert each.blocks_reboot == (code == "service-no-standby")
+
+
+async def test_an_agent_of_another_version_is_reported_until_its_reload(autojump_clock, tmp_path):
+    async with running(tmp_path) as cluster:
+        leader = await cluster.leader()
+        holder = await Agent(cluster["n1"]).join(Status.RUNS)
+        await holder.report(RUNNING)
+        standby = await Agent(cluster["n2"]).join()
+        assert not await found(leader), "a new agent has not reported yet"
+        for version in ("", "0.5.9"):
+            await standby.report(WAITING, version=version)
+            mixed = (await found(leader))["versions-mixed", "cluster"]
+            assert mixed.cause.endswith("another version; on n2: app.service")
+            assert mixed.host == "n2"
+        await standby.report(WAITING)
+        assert not await found(leader)
 
 
 async def test_the_word_of_an_agent_from_before_a_power_cut_is_no_evidence(
