@@ -1,0 +1,86 @@
+"""Runs the commands of the runbook "Two nodes are down" on hosts with a service and an address."""
+
+import json
+import re
+import time
+from concurrent.futures import ThreadPoolExecutor
+from http.client import HTTPConnection
+
+import pytest
+
+from tests.hosts.package.pages import DOCS, section_of
+from tests.hosts.package.probe import ADDRESS, Probe
+from tests.hosts.package.test_debian_services import holder, never_twice
+from tests.hosts.package.test_units_add import units
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+
+RUNBOOK = section_of(DOCS / "troubleshooting/runbooks.md", "Two nodes are down")
+RECOVER, SET_ASIDE, TOKEN, JOIN = re.findall(r"(?s)```sh\n(.*?)\s*```", RUNBOOK)
+WEB = "[Service]\nExecStart=python3 -m http.server -d /srv 80\n"
+
+
+def run(host, block, text=""):
+    """Run each command of a block, and confirm a plan if the command asks for that."""
+    for line in block.replace("NODE", host.name).splitlines():
+        done = host.run("sh", "-c", line, text=text, check=False)
+        if confirmation := re.search(r"to confirm this plan, run: (.*)", done.stderr):
+            host.sh(confirmation[1])
+        else:
+            assert done.returncode == 0, done.stderr
+
+
+def serving(hosts):
+    """Return the name of the host that responds to a client at the floating address."""
+
+    def get():
+        hosts.become_client()
+        connection = HTTPConnection(ADDRESS, timeout=10)
+        connection.request("GET", "/name")
+        return connection.getresponse().read().decode()
+
+    with ThreadPoolExecutor() as pool:
+        return pool.submit(get).result()
+
+
+def test_the_survivor_serves_and_both_hosts_return(hosts):
+    hosts.form_cluster("--tokens")
+    survivor, *failed = hosts.values()
+    with Probe(hosts) as probe, never_twice(hosts, "web"):
+        for host in (*failed, survivor):
+            host.write("/srv/name", host.name)
+            host.write("/etc/systemd/system/web.service", WEB)
+            units(host, f"add web --address {ADDRESS}/24 --check http://127.0.0.1/name")
+        assert holder(hosts, "web") == serving(hosts) == "node2"
+        survivor.sh("raftctl kv put kept 1")
+        for host in failed:
+            hosts.power_off(host.name)
+        survivor.until("raftctl doctor | grep no-quorum")
+
+        run(survivor, RECOVER)
+        recovered = time.monotonic()
+        assert holder(hosts, "web") == probe.holder() == serving(hosts) == "node1"
+        assert 70 < probe.turns[ADDRESS][-1].time - recovered < 100, "about 80 seconds"
+        invocation = survivor.show("web", "InvocationID")
+
+        for host in failed:
+            hosts.power_on(host.name)
+            time.sleep(35)  # An old cluster with a quorum would start the service in this time.
+            assert "CRITICAL" in host.run("raftctl", "status", "--check", check=False).stdout
+            assert "WARNING" in survivor.run("raftctl", "status", "--check", check=False).stdout
+            run(host, SET_ASIDE)
+            printed = survivor.sh(TOKEN.replace("node3", host.name))
+            run(host, JOIN, re.search(r"raftd1_\S+", printed)[0])
+        for host in hosts.values():
+            host.until("raftctl status --check")
+            assert json.loads(host.sh("raftctl -o json status"))["voters"] == 3
+            assert host.sh("raftctl kv get kept") == "1"
+            survivor.until(f"raftctl units show web | grep -E '{host.name}: (runs|waits)'")
+        assert survivor.show("web", "InvocationID") == invocation
+        assert serving(hosts) == "node1"
+
+        hosts.power_off("node1")
+        assert holder(hosts, "web", other_than="node1") == probe.holder() == serving(hosts)
+        hosts.power_on("node1")
+        survivor.until("raftctl status --check")
+        assert probe.report([ADDRESS], 0).doubles == 0
