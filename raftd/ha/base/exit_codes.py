@@ -1,4 +1,4 @@
-"""The exit codes of raftctl and their meanings, as shown in the help and the manual page."""
+"""The exit codes of raftctl and their meanings, as shown in the manual page."""
 
 from __future__ import annotations
 
@@ -50,7 +50,3 @@ MEANINGS = {
     ExitCode.INTERRUPTED: "interrupted by Ctrl-C (log tail -f exits with 0)",
     ExitCode.CANNOT_TELL: "once: cannot determine whether the job may run on this host",
 }
-
-
-def as_help() -> str:
-    return "\n".join(f"  {code:3d}  {meaning}" for code, meaning in MEANINGS.items())
