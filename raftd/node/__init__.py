@@ -3,8 +3,8 @@
 raftd.raft does no IO. This package connects it to the disk, the network and the state machine, and
 turns client requests into log entries and reads. Clients reach it only through raftd.api.
 
-Start with node.py, which creates all components, then read core.py and loop.py. ARCHITECTURE.md
-follows a write through the code.
+Start with node.py, which creates all components, then read core.py and loop.py.
+docs/design/traces.md follows a write through the code.
 
 The main loop:
     node.py       `Node`: creates the components and delegates calls to them
