@@ -144,7 +144,7 @@ class Node:
         self.members = Members(core, self.peers, self.renewals)
         self.keys = Keys(core, network, self.peers, self.members, self.shared_settings())
         self.log_view = LogView(core, self.applier)
-        self.warnings = [warnings, self.keys.warnings]
+        self.warnings = [warnings, self.keys.warnings, self.peers.warnings]
         """Functions that return warnings. Components that are created later append their own."""
         self.examination = examination = Examination(
             core,

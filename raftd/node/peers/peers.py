@@ -51,6 +51,8 @@ from raftd.wire.codec import DecodeError, Envelope
 _NOBODY = bytes(16)
 MAX_WARNINGS = 10
 """How many refusals are logged in a minute, for each member and for all other senders together."""
+FOREIGN_CALL_S = 30.0
+"""How long a request from another cluster is reported."""
 
 AnyMessage = Message | ClientMessage
 Handler = Callable[[str, AnyMessage], Future[AnyMessage | None]]
@@ -89,6 +91,21 @@ class Peers:
         """When each member last sent a request. A firewall may let only its responses through."""
         self.rejections = 0
         """How many messages were refused since the start."""
+        self._foreign_call: tuple[str, float] | None = None
+        """The sender and time of the last request from a non-member with another cluster ID."""
+
+    def warnings(self) -> dict[str, str | None]:
+        """Return a warning, by finding code, while another cluster calls this node."""
+        if self._foreign_call is None:
+            return {}
+        sender, time = self._foreign_call
+        if trio.current_time() - time > FOREIGN_CALL_S:
+            return {}
+        return {
+            "member-warning": f"{sender} belongs to another cluster, but counts this node as a"
+            " member. After a restore or recovery, stop all nodes that have their old data, or"
+            " services can run in both clusters (split-brain)"
+        }
 
     def set_address(self, name: str, address: str) -> None:
         self._network.set_peer(name, address)
@@ -299,6 +316,9 @@ class Peers:
                 await self._other_id_expected(envelope.sender, error)
             else:
                 self._refuse(envelope.sender, str(error))
+            is_foreign = envelope.cluster_id != self._disk.identity.cluster_id
+            if is_foreign and not self._state.has(envelope.sender):
+                self._foreign_call = envelope.sender, trio.current_time()
             removed_at = self._state.commit_index if isinstance(error, Removed) else 0
             answer = self._envelope(envelope.sender, RefusedResponse(str(error), removed_at))
             if not self._admission.may_know(envelope):

@@ -10,7 +10,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from raftd.node.peers.peers import PeerRefused
+from raftd.node.peers.peers import FOREIGN_CALL_S, PeerRefused
 from raftd.raft.messages import RequestVoteRequest, RequestVoteResponse
 from raftd.scheduler.future import Future
 from raftd.transport.transport import Unreachable
@@ -66,6 +66,23 @@ async def test_what_is_refused(
         assert isinstance(answer, RefusedResponse)
         assert reason in answer.reason
         assert cluster["n1"].disk.known_peers == known
+
+
+async def test_a_node_warns_while_its_former_cluster_calls_it(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
+    async with running(tmp_path, 1) as cluster:
+        node = (await cluster.leader()).node
+
+        async def warnings() -> list[str]:
+            found = (await node.status(timeout=1)).findings
+            return [each.cause for each in found if each.code == "member-warning"]
+
+        await ask(cluster, Envelope(b"c" * 16, "n2", bytes(16), 1, "n1", ReportRequest()))
+        (cause,) = await warnings()
+        assert cause.startswith("n2 belongs to another cluster")
+        await trio.sleep(FOREIGN_CALL_S + 1)
+        assert not await warnings()
 
 
 async def test_nodes_that_were_restored_differently(
