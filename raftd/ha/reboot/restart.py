@@ -41,7 +41,11 @@ def restart_node(session: Session, host: RebootHost, unit: str) -> str:
         raise Postponed("another `raftctl restart` or `raftctl reboot` is running on this host")
     if host.is_stopping():
         raise Failure("refused: this host is shutting down", ExitCode.REFUSED)
-    name, lease = _take_turn(session, host)
+    try:
+        name, lease = _take_turn(session, host)
+    except Postponed:
+        host.unlock()  # If this host has just rebooted, its timer needs the lock to end that turn.
+        raise
     try:
         # Check again, because a slow node may have reported the result of an earlier examination.
         before = wait_until_none(session, host, why_unsafe_to_stop)

@@ -63,6 +63,9 @@ class RebootHost:
             return False
         return True
 
+    def unlock(self) -> None:
+        os.close(self._files.pop(_LOCK))
+
     def block_installing(self) -> bool:
         """Block apt and dpkg until `allow_installing`. Return False if one of them is running."""
         if not _PACKAGES.exists():

@@ -22,7 +22,7 @@ class Restarting(Cluster):
 
     def __init__(self, daemon):
         super().__init__(daemon)
-        self.starts = True
+        self.starts, self.locked = True, False
         daemon.answers.update(
             Grant={"lease": 9, "ttl_ms": 300_000, "until_ms": 0}, Revoke=self._revoke
         )
@@ -32,7 +32,15 @@ class Restarting(Cluster):
         self.turn = None
         return {"existed": True}
 
+    def try_lock(self):
+        self.locked = super().try_lock()
+        return self.locked
+
+    def unlock(self):
+        self.locked = False
+
     def restart(self, unit):
+        assert self.locked
         self.done.append(f"restart {unit}")
         if not self.starts:
             raise Failure(f"{unit} has not started again")
@@ -56,6 +64,16 @@ def test_a_node_restarts_after_the_turn_of_another_host(cluster, raftctl):
     assert "node2 has been restarting its node since" in waits["message"]
     assert restarted["event"] == "restarted"
     assert cluster.done == ["take", "restart raftd@node1", "free"]
+
+
+def test_a_waiting_restart_lets_the_timer_finish_this_hosts_reboot(cluster, raftctl):
+    def timer():
+        if not cluster.locked:
+            cluster.turn = None
+
+    cluster.has_turn("node1", boot="the previous boot")
+    cluster.later = timer
+    assert raftctl("restart", "--wait", "1min").code == 0
 
 
 def test_a_restart_waits_for_the_etcd_port_of_another_node(cluster, raftctl):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 from pathlib import Path
@@ -74,7 +73,7 @@ def test_only_one_raftctl_works_on_a_host(tmp_path: Path, monkeypatch: pytest.Mo
     monkeypatch.setattr(this_host, "_LOCK", tmp_path / "lock")
     first, second = RebootHost(), RebootHost()
     assert [first.try_lock(), first.try_lock(), second.try_lock()] == [True, True, False]
-    os.close(first._files[this_host._LOCK])
+    first.unlock()
     assert second.try_lock()
 
 
