@@ -159,7 +159,7 @@ class Node:
             core, self.applier, self.peers, examination, self.lag, write_test, voter, self.leases
         )
         self.degradation = Degradation(core, self.peers, self.lag)
-        self.leadership = Leadership(core, self.peers, self.lag)
+        self.leadership = Leadership(core, self.peers, self.lag, self.leases)
         self.history = History(core, self.applier, self.snapshots)
         self.reseeding = Reseeding(core, self.peers, self.applier, self.snapshots, self.history)
         self._checks = Checks(core, self.peers, self.status_view)

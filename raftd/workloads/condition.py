@@ -31,7 +31,7 @@ class Condition(enum.Enum):
     FAILED = enum.auto()
     HELD = enum.auto()
     HOST_GONE = enum.auto()
-    """The host that has the lock is unreachable."""
+    """The host that has the lock is unreachable, or its member was removed."""
     LEFT_OVER = enum.auto()
     """The lock belongs to an earlier agent, as after a reboot, until its lease expires."""
     PART = enum.auto()
@@ -122,7 +122,7 @@ def evaluate(
     """Return the condition of a service.
 
     The nodes in `down` are unreachable. Those in `gone` have been unreachable for longer than a
-    restart of raftd takes. `now_ms` is from clocks.agreed_ms."""
+    restart of raftd takes, or were removed. `now_ms` is from clocks.agreed_ms."""
     if not service.candidates:
         return Condition.ABANDONED
     holder = service.candidates[0]

@@ -32,8 +32,14 @@ def condition_of(service: Service, status: ClusterStatus, own_ms: int) -> Condit
     members = {each.name: each for each in status.members}
     down = {each.subject for each in status.findings if each.code == "member-down"} & set(members)
     gone = {name for name in down if (members[name].last_contact_ms or 0) >= SILENCE_MS}
-    removed = {each.node for each in service.candidates} - set(members)
-    return evaluate(service, agreed_ms(status, own_ms), down=down | removed, gone=gone)
+    gone |= {each.node for each in service.candidates} - _joined(status)
+    return evaluate(service, agreed_ms(status, own_ms), down=down, gone=gone)
+
+
+def _joined(status: ClusterStatus) -> set[str]:
+    """Return the members that have joined. An agent under any other name is on a removed host."""
+    invited = {each.subject for each in status.findings if each.code == "member-not-joined"}
+    return {each.name for each in status.members} - invited
 
 
 def findings(unit: str, service: Service, status: ClusterStatus, own_ms: int) -> Iterator[Finding]:
@@ -100,21 +106,25 @@ class _ServiceFindings:
         return self._service.candidates[0]
 
     def down(self, condition: Condition) -> Finding:
+        if condition is Condition.ABANDONED and self._status.restore_wait_ms:
+            cause = "the service is down until the wait after the restore or recovery has ended"
+            return finding("service-down", self._unit, cause, "raftctl status")
         if condition is Condition.ABANDONED:
             forget = f"If the service is retired, run `raftctl units forget {self._name}`"
-            cause = (
-                "the service is down: no agent has requested its lock. After a restore or"
-                f" recovery, the agents wait for about 80 seconds. {forget}"
-            )
+            cause = f"the service is down: no agent has requested its lock. {forget}"
             return finding("service-down", self._unit, cause, *self._missing_agent(set()))
         holder, *others = self._service.candidates
         if condition is Condition.HOST_GONE:
-            cause = f"the service may be down: {holder.node} holds its lock but does not respond"
+            host = holder.node if holder.node in _joined(self._status) else None
+            why = "does not respond" if host else "was removed from the cluster"
+            cause = f"the service may be down: {holder.node} holds its lock but {why}"
             if self._service.is_held:
                 force = f"`raftctl units resume --force {self._name}`"
                 cause += f". If that host is dead, power it off and end maintenance mode: {force}"
-            host = holder.node if any(m.name == holder.node for m in self._status.members) else None
-            return finding("service-down", self._unit, cause, "raftctl doctor", host)
+            elif not host:
+                cause += ". The lock is released when its lease expires"
+            command = "raftctl doctor" if host else "raftctl units"
+            return finding("service-down", self._unit, cause, command, host)
         if condition is Condition.LEFT_OVER:
             cause = (
                 f"the service is down until the lease of a previous agent on {holder.node} expires"

@@ -28,6 +28,7 @@ from raftd.node.admin.reports import NodeReport
 from raftd.node.core import Core
 from raftd.node.lag import Lag
 from raftd.node.peers.peers import Peers
+from raftd.node.requests.leases import Leases
 from raftd.node.requests.peer_calls import ask, at_leader, attempt
 from raftd.raft import quorum
 from raftd.raft.state import Role
@@ -62,11 +63,12 @@ _REASONS: dict[Reason, str] = {
 
 
 class Leadership:
-    def __init__(self, core: Core, peers: Peers, lag: Lag) -> None:
+    def __init__(self, core: Core, peers: Peers, lag: Lag, leases: Leases) -> None:
         self._core = core
         self._state = core.state
         self._peers = peers
         self._lag = lag
+        self._leases = leases
         self._back_off = self._timeout = core.settings.raft.election_timeout[1]
         self._period = PERIOD * self._timeout
         self._not_before = -math.inf
@@ -192,6 +194,8 @@ class Leadership:
         if reason in {None, "priority"}:
             ranked = [each for each in ranked if each[0] > own_rank]
         if reason is None:
+            if self._leases.restore_wait_ms():
+                return  # a new leader would start the wait again
             ranked = [each for each in ranked if reports[each[2]].uptime_ms >= self._period * 1000]
         if ranked and reason in {None, "priority"}:
             quick = await self._fast_enough(reports)
