@@ -44,6 +44,9 @@ def members(ctx: click.Context) -> None:
 
     The cluster stays available during a membership change. Only one change can be in progress at a
     time. You can run these commands on any node.
+
+    If the holder of an elected service does not respond, a change first waits for the failover. It
+    waits at most twice the service's TTL or 30 seconds, whichever is longer, or for --timeout.
     """
     if ctx.invoked_subcommand is None:
         _show(ctx.ensure_object(CommandSession))
@@ -254,8 +257,12 @@ def _change(session: CommandSession, action: str, name: str, done: str, **parame
     queued = members_units.queued_by(session, name) if action in {"remove", "replace"} else {}
     units = {unit: holder for unit, holder in queued.items() if holder.node == name}
     moves = bool(units) and action == "remove" and not parameters["dry_run"]
-    if moves and _would_succeed(call(dry_run=True)["report"], force=parameters["force"]):
-        units = members_units.move_away(session, name, units)
+    may_wait = action != "set_address" and not parameters["dry_run"]
+    pending = members_units.pending_failovers(session) if may_wait else {}
+    if (moves or pending) and _would_succeed(call(dry_run=True), force=parameters["force"]):
+        holders = members_units.await_failovers(session, pending) if pending else {}
+        units = {unit: holders.get(unit, holder) for unit, holder in units.items()}
+        units = members_units.move_away(session, name, units) if moves else units
     reminder = clients_ca.reminder(session) if action in {"add", "remove", "replace"} else {}
     answer = call()
     change: Change = answer["report"]
@@ -288,7 +295,8 @@ def _change(session: CommandSession, action: str, name: str, done: str, **parame
         raise Failure(f"refused: {refused}{insist}", ExitCode.REFUSED)
 
 
-def _would_succeed(trial: Change, *, force: bool) -> bool:
+def _would_succeed(answer: dict[str, Any], *, force: bool) -> bool:
+    trial: Change = answer["report"]
     return not trial.get("refused") or (force and trial["forcible"])
 
 

@@ -3,6 +3,9 @@
 The member's agents cannot renew their leases after the removal. Without a switchover, their sets
 would stop only when the leases expire, and start elsewhere after that. No failure in this module
 prevents the removal.
+
+A change of voters also restarts the TTL of every session (raftd.node.sessions.voter), including
+that of a dead holder. Membership changes therefore wait for pending failovers.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ from raftd.ha.base.text import clean
 from raftd.ha.cluster import survey
 from raftd.ha.cluster.session import Session, fetch_status
 from raftd.ha.cluster.survey import Survey
+from raftd.workloads.condition import Service
 from raftd.workloads.keys import MOVES, place_of
 from raftd.workloads.services import Candidate, agent_of
 from raftd.workloads.status import Status
@@ -41,6 +45,44 @@ def queued_by(session: Session, node: str) -> Holders:
             print(f"raftctl: {clean(warning)}", file=sys.stderr)
         return {}
     return {unit: q[0] for unit, q in sorted(found.items()) if any(c.node == node for c in q)}
+
+
+def pending_failovers(session: Session) -> Holders:
+    """Return the holders that seem to be dead, and whose locks a standby is waiting for."""
+    try:
+        found = survey.units(session, stale=True)
+        answering = _answering(session) if found else set()
+    except Failure:
+        session.close()  # a response may still be in flight
+        return {}
+    return {
+        unit: queue[0]
+        for unit, queue in sorted(found.items())
+        if (queue[0].node not in answering or Service(queue, {}).is_left_over)
+        and not queue[0].status.is_held
+        and any(each.works and each.node in answering for each in queue[1:])
+    }
+
+
+def await_failovers(session: Session, pending: Holders) -> Holders:
+    """Wait a limited time for the pending failovers, and return all holders afterwards."""
+    try:
+        ids = {each.lease for each in pending.values()}
+        ttls_s = [e["ttl_ms"] / 1000 for id_, e in survey.leases(session).items() if id_ in ids]
+        seconds = session.timeout or max(MOVE_TIMEOUT_S, 2 * max(ttls_s, default=0))
+        what = f"waiting up to {seconds:g} s for {', '.join(pending)} to fail over"
+        print(clean(f"{what}, because a membership change would delay that"), file=sys.stderr)
+        end = time.monotonic() + seconds
+        while time.monotonic() < end and pending_failovers(session):
+            time.sleep(survey.POLL_S)
+        return {unit: queue[0] for unit, queue in survey.units(session, stale=True).items()}
+    except Failure:
+        session.close()
+        return {}
+
+
+def _answering(session: Session) -> set[str]:
+    return {each["name"] for each in fetch_status(session)["members"] if each["reachable"]}
 
 
 def dequeue(session: Session, node: str) -> None:
@@ -68,8 +110,7 @@ def move_away(session: Session, node: str, units: Holders) -> Holders:
     """Try to move these services off the node, and return their holders afterwards."""
     end = time.monotonic() + (session.timeout or MOVE_TIMEOUT_S)
     try:
-        members = fetch_status(session)["members"]
-        answering = {each["name"] for each in members if each["reachable"]}
+        answering = _answering(session)
         moving = _ask(session, node, answering) if node in answering else []
         while moving:
             found = Survey(session)

@@ -64,7 +64,8 @@ def units(ctx: click.Context) -> None:
         return
     session = ctx.ensure_object(CommandSession)
     found = Survey(session)
-    failed = _failed_agents(session)
+    status = session.call(f"{NODE}.GetStatus", {"timeout_ms": _PEER_TIMEOUT_MS})["status"]
+    failed = _causes(status, "agent-failed")  # such an agent is in no queue
     names = sorted({*found.units, *failed})
     printer = session.printer
     if session.json:
@@ -74,6 +75,9 @@ def units(ctx: click.Context) -> None:
         rows = [_row(name, found) for name in names]
         printer.lines(table.render(_HEADS, rows, printer.columns, printer.paint))
         hints = [f"{name}: {cause}" for name, cause in failed.items()]
+        for name, cause in _causes(status, "service-down").items():
+            if (holder := found.runs(name)) and not holder.has_failed:  # its row looks healthy
+                hints.append(f"{name}: {cause}")
         hints += [hint for name in sorted(found.units) for hint in _hints(name, found)]
         printer.lines(printer.paint(text.clean(hint), "bad") for hint in hints)
     else:
@@ -88,10 +92,9 @@ units.add_command(reset_failed)
 units.add_command(forget)
 
 
-def _failed_agents(session: CommandSession) -> dict[str, str]:
-    """Return a sentence for each unit with a failed agent. Such an agent is in no queue."""
-    status = session.call(f"{NODE}.GetStatus", {"timeout_ms": _PEER_TIMEOUT_MS})["status"]
-    found = [each for each in status.get("findings", ()) if each["code"] == "agent-failed"]
+def _causes(status: dict[str, Any], code: str) -> dict[str, str]:
+    """Return the cause of each finding with this code, by its subject."""
+    found = [each for each in status.get("findings", ()) if each["code"] == code]
     return {each["subject"]: each["cause"] for each in found}
 
 

@@ -1,5 +1,6 @@
 """`raftctl units prefer` and `forget`, and what `members remove` does about units."""
 
+import itertools
 import json
 from binascii import a2b_base64
 
@@ -172,3 +173,59 @@ def test_a_removal_warns_if_the_services_of_the_member_are_unknown(raftctl, daem
     result = raftctl("members", "remove", "node1", "--dry-run")
     assert result.code == 0
     assert "cannot determine which services run on node1" in result.err
+
+
+def test_a_replacement_announces_the_interruption(raftctl, removals):
+    result = raftctl("members", "replace", "node1", "node4", "tcp://host4:7001")
+    assert "app.service is on node1: removing the member interrupts it" in result.err
+
+
+@pytest.fixture
+def dead_holder(daemon, cluster):
+    """node3 holds app.service and is dead. Its lease expires after a few queries."""
+    cluster.units["app.service"] = [("node3", "runs"), ("node2", "waits")]
+    members = [
+        each | {"reachable": each["name"] != "node3"} for each in canned.healthy()["members"]
+    ]
+    daemon.answers["GetStatus"] = {"status": canned.healthy() | {"members": members}}
+    daemon.answers["List"] = {"leases": [{"id": 3, "ttl_ms": 60_000}]}
+    queries = itertools.count()
+
+    def locks(asked):
+        if next(queries) == 6:
+            del cluster.units["app.service"][0]
+        return cluster.locks(asked)
+
+    daemon.answers["Locks"] = locks
+
+
+@pytest.mark.parametrize("action", ["remove", "demote"])
+def test_a_change_waits_for_a_pending_failover(raftctl, removals, dead_holder, action):
+    result = raftctl("members", action, "node3")
+    assert (result.code, removals) == (0, ["node2"])
+    assert "waiting up to 120 s for app.service to fail over" in result.err
+    assert ("app.service has moved to node2" in result.text) == (action == "remove")
+
+
+def test_the_wait_for_a_failover_is_bounded(raftctl, daemon, cluster, removals, dead_holder):
+    daemon.answers["Locks"] = cluster.locks
+    result = raftctl("members", "remove", "node3", "--timeout", "0.3")
+    assert (result.code, removals, "waiting" in result.err) == (0, ["node3"], True)
+
+
+@pytest.mark.parametrize("case", ["held", "no standby", "dry run", "refused"])
+def test_a_change_does_not_wait_in_vain(raftctl, daemon, cluster, removals, dead_holder, case):
+    if case == "held":
+        cluster.units["app.service"][0] = ("node3", Status.HELD_SILENT)
+    elif case == "no standby":
+        del cluster.units["app.service"][1]
+    elif case == "refused":
+        daemon.answers["ChangeMembers"] = report(refused="another change is in progress")
+    result = raftctl("members", "remove", "node3", *["--dry-run"] * (case == "dry run"))
+    assert (result.code, "waiting" in result.err) == (6 if case == "refused" else 0, False)
+
+
+def test_the_table_says_when_the_state_of_a_holder_is_outdated(raftctl, daemon):
+    down = {"code": "service-down", "subject": "app.service", "cause": "the service may be down"}
+    daemon.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [down]}}
+    assert "app.service: the service may be down" in raftctl("units").text
