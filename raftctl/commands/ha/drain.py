@@ -68,6 +68,7 @@ def drain(session: CommandSession, name: str | None, force: bool, strict: bool) 
     reasons: list[str] = []
     if strict:
         reasons, units, _ = drain_strict.wait(session, who, dict(units))
+        drain_strict.warn_about_return(session, who)
     if session.json:
         found = [{"unit": unit, "node": each.node, "state": each.state} for unit, each in units]
         verdict = {"safe_to_stop": not reasons, "reasons": reasons} if strict else {}

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Collection, Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
+from raftd.ha.base.text import clean
 from raftd.ha.cluster import findings, survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.session import Session, fetch_status
 from raftd.ha.cluster.survey import Survey
+from raftd.ha.reboot.comeback import REBOOT_OBSTACLES
 from raftd.ha.reboot.steps import why_unsafe_to_stop
 from raftd.workloads import agents, disks, services
 from raftd.workloads.condition import DOWN_MS, Service
@@ -44,6 +47,15 @@ def wait(session: Session, node: str, had: Collection[str]) -> Verdict:
             break
         time.sleep(survey.POLL_S)
     return verdict
+
+
+def warn_about_return(session: Session, node: str) -> None:
+    """Print what could keep the node from coming back. The maintenance may be meant to fix it."""
+    status: responses.Status = fetch_status(session)  # type: ignore[assignment]
+    for each in findings.of(status):
+        if each["code"] in REBOOT_OBSTACLES and node in {each["subject"], each["host"]}:
+            message = f"{node} may not come back after a stop: {findings.message(each)}"
+            print(clean(f"raftctl: warning: {message}"), file=sys.stderr)
 
 
 def _examine(session: Session, node: str, had: Collection[str]) -> Verdict:

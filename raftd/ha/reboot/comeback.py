@@ -13,14 +13,15 @@ from raftd.ha.reboot.this_host import RebootHost
 if TYPE_CHECKING:
     from raftd.ha.cluster.responses import Status
 
-_OF_A_RESTART = {"data-deleted", "next-start-fails", "link-blocked"}
-_OF_A_REBOOT = {*_OF_A_RESTART, "unit-not-enabled"}
+_RESTART_OBSTACLES = {"data-deleted", "next-start-fails", "link-blocked"}
+REBOOT_OBSTACLES = {*_RESTART_OBSTACLES, "unit-not-enabled"}
 
 
 def check(status: Status, host: RebootHost, *, reboots: bool) -> None:
     """Raise Failure for a definite obstacle, even if its finding is muted."""
+    obstacles = REBOOT_OBSTACLES if reboots else _RESTART_OBSTACLES
     for each in findings.of(status):
-        if each["blocks_reboot"] and each["code"] in (_OF_A_REBOOT if reboots else _OF_A_RESTART):
+        if each["blocks_reboot"] and each["code"] in obstacles:
             advice = f"On {each['host']}, run: {each['command']}"
             refuse(f"refused: {findings.message(each)}. {advice}")
     # After an upgrade, the running node cannot tell what the installed version accepts.

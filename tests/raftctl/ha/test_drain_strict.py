@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftctl.commands.ha import drain_strict
-from raftd.ha.cluster import survey
+from raftd.ha.cluster import findings, survey
 from raftd.workloads import services
 from raftd.workloads.services import Move
 from raftd.workloads.status import Status
@@ -39,6 +39,14 @@ def test_it_succeeds_after_the_services_have_moved(raftctl):
     result = raftctl(*STRICT)
     assert result.code == 0
     assert result.text.splitlines()[1:] == ["app.service runs on node2", "node1 is safe to stop"]
+
+
+@pytest.mark.parametrize("node", ["node1", "node2"])
+def test_it_warns_if_the_node_may_not_come_back(raftctl, daemon, node):
+    blocked = findings.make("link-blocked", "warning", node, "cause", "")
+    daemon.answers["Status"] = canned.healthy() | {"findings": [blocked]}
+    result = raftctl(*STRICT)
+    assert (result.code, "node1 may not come back" in result.err) == (0, node == "node1")
 
 
 def test_only_a_strict_drain_fails_and_the_node_stays_drained(raftctl, cluster):
