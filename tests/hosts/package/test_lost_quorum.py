@@ -1,4 +1,4 @@
-"""Runs the commands of the runbook "Two nodes are down" on hosts with a service and an address."""
+"""Follows the manual when two or all hosts are down, on hosts with a service and an address."""
 
 import json
 import re
@@ -43,14 +43,41 @@ def serving(hosts):
         return pool.submit(get).result()
 
 
+def add_web(hosts):
+    for host in hosts:
+        host.write("/srv/name", host.name)
+        host.write("/etc/systemd/system/web.service", WEB)
+        units(host, f"add web --address {ADDRESS}/24 --check http://127.0.0.1/name")
+
+
+@pytest.mark.parametrize("held", [False, True])
+def test_a_planned_shutdown_of_all_hosts(three_hosts, held):
+    page = section_of(DOCS / "operations/maintenance.md", "Shut down the whole")
+    (stop,) = re.findall(r"(?s)```sh\n(.*?)\s*```", page)
+    hosts, active = three_hosts, three_hosts["node3"]
+    hosts.add_client()
+    add_web(reversed([*hosts.values()]))
+    if held:
+        units(active, "hold web")
+    for host in hosts.values():
+        run(host, stop)
+    assert held or active.sh("raftctl locks") == "no locks are held"
+    for name in hosts:
+        hosts.power_off(name)
+    for name in hosts:
+        hosts.power_on(name)
+    if held:
+        active.until("raftctl units resume web")
+    for host in hosts.values():
+        host.until("raftctl status --check")
+    assert serving(hosts) == ("node3" if held else holder(hosts, "web"))
+
+
 def test_the_survivor_serves_and_both_hosts_return(hosts):
     hosts.form_cluster("--tokens")
     survivor, *failed = hosts.values()
     with Probe(hosts) as probe, never_twice(hosts, "web"):
-        for host in (*failed, survivor):
-            host.write("/srv/name", host.name)
-            host.write("/etc/systemd/system/web.service", WEB)
-            units(host, f"add web --address {ADDRESS}/24 --check http://127.0.0.1/name")
+        add_web([*failed, survivor])
         assert holder(hosts, "web") == serving(hosts) == "node2"
         survivor.sh("raftctl kv put kept 1")
         for host in failed:
