@@ -44,7 +44,7 @@ def test_it_succeeds_after_the_services_have_moved(raftctl):
 @pytest.mark.parametrize("node", ["node1", "node2"])
 def test_it_warns_if_the_node_may_not_come_back(raftctl, daemon, node):
     blocked = findings.make("link-blocked", "warning", node, "cause", "")
-    daemon.answers["Status"] = canned.healthy() | {"findings": [blocked]}
+    daemon.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [blocked]}}
     result = raftctl(*STRICT)
     assert (result.code, "node1 may not come back" in result.err) == (0, node == "node1")
 
