@@ -22,8 +22,9 @@ from raftd.ha.cluster import survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.systemd.unit import service_for
 from raftd.workloads import agents, services
-from raftd.workloads.keys import AGENTS, HOLDS, RESUMES
+from raftd.workloads.keys import AGENTS, HOLDS, RESUMES, place_of
 from raftd.workloads.services import ASKED, RESUMING, SAVED, Hold
+from raftd.workloads.status import Status
 
 CONFIRM_S = 10.0
 """How long to wait for the holder's confirmation, unless --timeout is given."""
@@ -95,6 +96,7 @@ def resume(session: CommandSession, unit: str, force: bool) -> None:
         found = _read(session, name)
     if found is not None and force:
         survey.do(session, calls.revoke(found.lease))
+        _clear_held_status(session, name)
     if force:
         message += f". Make sure that {node} is powered off: it may still be running {name}"
     elif found is not None and not _ends(session, name, found.lease):
@@ -105,6 +107,14 @@ def resume(session: CommandSession, unit: str, force: bool) -> None:
         )
         raise Failure(message, ExitCode.OUTCOME_UNKNOWN)
     _print(session, name, node, message, held=False)
+
+
+def _clear_held_status(session: CommandSession, name: str) -> None:
+    """Replace the status of a dead agent, which would show the hold until its lease expires."""
+    for each in survey.locks(session).get(name, ()):
+        if each.status in {Status.HELD, Status.HELD_STOPPED}:
+            put = Put(key := place_of(name, each.lease), Status.WAITS, lease=each.lease)
+            survey.do(session, calls.txn(Txn([Compare(key, value=each.state)], [put])))
 
 
 def _holder(session: CommandSession, name: str) -> str:

@@ -1,12 +1,13 @@
-"""`raftctl units hold` and `resume` while standbys wait for a holder from before a restore."""
+"""`raftctl units hold` and `resume` while the holder is absent."""
 
 from __future__ import annotations
 
 import json
 
-from raftd.workloads import agents
-from raftd.workloads.keys import RESUMES, report_of
+from raftd.workloads import agents, services
+from raftd.workloads.keys import HOLDS, RESUMES, report_of
 from tests.raftctl.ha.test_units import cluster
+from tests.raftd.client.answers import base64
 
 __all__ = ["cluster"]
 
@@ -24,3 +25,14 @@ def test_only_force_ends_a_hold_from_before_a_restore(raftctl, cluster, daemon):
     printed = json.loads(raftctl("units", "resume", "--force", "app", "-o", "json").text)
     assert printed == {"unit": "app.service", "node": "node3", "held": False}
     assert (cluster.keys[f"{RESUMES}app.service"], puts) == ("node3", [7])
+
+
+def test_force_replaces_the_held_status_of_a_dead_agent(raftctl, cluster, daemon):
+    txns, done = [], {"succeeded": True, "revision": 9, "failed": [], "results": []}
+    daemon.answers["Txn"] = lambda asked: txns.append(asked) or done
+    daemon.answers["Revoke"] = {"existed": True}
+    cluster.units["app.service"][0] = ("node1", "is held")
+    cluster.keys[f"{HOLDS}app.service"] = services.encode(services.Hold("node1", "saved", 7))
+    assert "is no longer held" in raftctl("units", "resume", "--force", "app").text
+    for each in ("raftd/units/app.service/1", "is held", "waits"):
+        assert base64(each) in json.dumps(txns[-1])
