@@ -227,6 +227,7 @@ async def _serve(
         peers_ca=config.peers_ca,
     )
     await api.leases.resume_locked()
+    api.locks.dequeue_dead_standbys()
     socket = partial(
         serve,
         scheduler,

@@ -51,6 +51,11 @@ class Status(StrEnum):
         return self in {Status.RUNS, Status.AILING}
 
     @property
+    def may_be_dequeued(self) -> bool:
+        """Whether a waiting key may be deleted, because no hold and no other set relies on it."""
+        return not self.is_held and self is not Status.PART
+
+    @property
     def works(self) -> bool:
         """Whether the host runs this set, or could run it as far as is known."""
         return self.is_held or self in {Status.RUNS, Status.WAITS, Status.BLOCKED}

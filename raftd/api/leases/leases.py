@@ -128,6 +128,8 @@ class Leases:
         found = await self._finder.to_renew(lease, caller, timeout)
         if found is None:
             raise LeaseLost(lease, renewer.GONE)
+        if session := self._renewer.sessions.get(lease):
+            session.grace = GRACE
         return await self._renew(found, caller, deadline, grace=True)
 
     async def _renew(

@@ -13,11 +13,12 @@ lease.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import trio
 
 from raftd.api.base.access import (
+    DAEMON,
     Action,
     Caller,
     check,
@@ -30,15 +31,19 @@ from raftd.api.leases.sessions import Session
 from raftd.errors import Busy, CallFailed, NoQuorum, OutcomeUnknown
 from raftd.node.node import Node
 from raftd.state_machine.kv import queries
-from raftd.state_machine.kv.commands import Compare, Get, Put, Txn
+from raftd.state_machine.kv.commands import Compare, Delete, Get, Put, Txn
 from raftd.state_machine.kv.locks import MAX_HOLDERS, key_of, value_of
 from raftd.state_machine.kv.queries import Claim, Claims
 from raftd.state_machine.kv.transactions import MAX_KEY_BYTES
+from raftd.workloads.keys import UNITS
+from raftd.workloads.status import Status
 
 MAX_NAME_BYTES = MAX_KEY_BYTES - 17
 """Leaves room in the key for a slash and the lease ID."""
 TIMEOUT = 5.0
 RETRY_INTERVAL = 0.2
+RESUME_TIMEOUT = 2.0
+"""Seconds for which a standby keeps its place while its agent is not connected."""
 
 
 class Locks:
@@ -47,6 +52,8 @@ class Locks:
         self._store = store
         self._watches = watches
         self._queues: dict[bytes, LockQueue] = {}
+        self._agents: set[Session] = set()
+        """The sessions of the agents that are connected or reloading."""
 
     def check(self, lock: bytes, holders: int | None, *, caller: Caller) -> None:
         """Raise CallFailed if `queue` would. Call this before opening a session for the lock."""
@@ -83,10 +90,56 @@ class Locks:
                     await self._follow(lock, session, token, holders)
 
         self._node.core.scheduler.in_task(follow)
+        if lock.startswith(UNITS.encode()):
+            # A new agent replaces its predecessor, whether or not it resumes the lease.
+            self._agents = {session, *(each for each in self._agents if each.id != session.id)}
+            self.dequeue_dead_standbys(lock, delay=0)
         try:
             yield
         finally:
             scope.cancel()
+            if session in self._agents:
+                self._node.core.scheduler.in_task(self._forget_agent, lock, session)
+
+    async def _forget_agent(self, lock: bytes, session: Session) -> None:
+        await trio.sleep(session.grace)
+        self._agents.discard(session)
+        await self._dequeue(lock, RESUME_TIMEOUT)
+
+    def dequeue_dead_standbys(self, lock: bytes = b"", delay: float = RESUME_TIMEOUT) -> None:
+        """Begin to remove this node's standbys from the queue of a unit, or of all units, unless
+        their agents connect within `delay` seconds. An agent's lease outlives the agent, so a lock
+        that passed to it would be unused until the lease expires."""
+        self._node.core.scheduler.in_task(self._dequeue, lock, delay)
+
+    async def _dequeue(self, lock: bytes, delay: float) -> None:
+        while True:
+            with suppress(CallFailed):
+                if absent := await self._absent_standbys(lock):
+                    await trio.sleep(delay)
+                    for key, is_waiting in (await self._absent_standbys(lock)).items():
+                        if key in absent:
+                            txn = Txn((is_waiting,), (Delete(key),), ())
+                            await self._store.txn(txn, caller=DAEMON, timeout=TIMEOUT)
+                return
+            await trio.sleep(RETRY_INTERVAL)
+
+    async def _absent_standbys(self, lock: bytes) -> dict[bytes, Compare]:
+        """Return the keys of this node's standbys that have no session. Each comes with a condition
+        that fails if the standby may have acquired the lock since. Raises CallFailed."""
+        name = lock or UNITS.encode().rstrip(b"/")
+        claims = await self.list(name, below=not lock, stale=False, caller=DAEMON, timeout=TIMEOUT)
+        holders = {each.lock: each for each in claims if not each.before}
+        connected, found = {each.id for each in self._agents}, {}
+        for each in claims:
+            holder = holders[each.lock]
+            is_absent = each.node == self._node.name and each.lease not in connected
+            # The key behind a hold may inherit the running set before the hold's key is deleted.
+            is_standby = each.before and not _status(holder).is_held
+            if is_absent and is_standby and _status(each).may_be_dequeued:
+                ahead = key_of(each.lock, holder.lease)
+                found[key_of(each.lock, each.lease)] = Compare(ahead, "created", "=", holder.token)
+        return found
 
     async def list(
         self,
@@ -133,3 +186,7 @@ class Locks:
             del queue.sessions[session]
             if not queue.sessions:
                 self._queues.pop(lock).stop()
+
+
+def _status(claim: Claim) -> Status:
+    return Status.of(claim.process.decode(errors="replace"))

@@ -60,6 +60,8 @@ class Session:
         self.place: Place | None = None
         self.wants_lock = False
         """Whether the session has queued for a lock, or may have. True before `place` is known."""
+        self.grace = 0.0
+        """Seconds for which the client may be away, because it has announced its own restart."""
         self._lost: str | None = None
         self._updated = trio.Event()
 

@@ -290,6 +290,9 @@ class Election:
     def _stop(self) -> Event:
         why = self._interrupt
         self._host.report_status(str(why))
+        if why.event is Event.TERMINATED and self._tenure.has_lock:
+            with suppress(CallFailed):
+                self._holder.dequeue_unreachable()
         self._agent.stop(self._tenure.margins.stop_time_s if why.event in URGENT else math.inf)
         self._holder.record(why)
         self._tenure.release()

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+from raftd.client.values import Compare, Delete
 from raftd.errors import CallFailed
 from raftd.ha.agent import flapping
 from raftd.ha.agent.agent import POLL_S, Agent
@@ -18,6 +19,7 @@ from raftd.ha.agent.states import FAILURES, Event, Interrupt, State
 from raftd.ha.local.crashes import Crashes
 from raftd.ha.local.notifications import START
 from raftd.ha.local.turns import MOVE
+from raftd.workloads.keys import place_of
 from raftd.workloads.services import AGENT_STOPPED, WATCHDOG_DAEMON_STOPPED
 from raftd.workloads.status import Status
 
@@ -56,6 +58,8 @@ class HolderStates:
         the failure does not count against this host."""
         self._awaits_turn = False
         """The set should move, but another agent of this host is moving its set."""
+        self._dequeue_at = 0.0
+        """Until then, no further standby is dequeued: one that has queued again is alive."""
         self._health = HolderHealth(agent)
         self.is_flap = False
         """The health check has ended this period after the set had been available."""
@@ -180,6 +184,26 @@ class HolderStates:
     def close(self) -> None:
         """End the journal query of the crash detector, after an interrupt."""
         self._crashes.close()
+
+    def dequeue_unreachable(self) -> bool:
+        """Before a planned stop, remove the standbys whose nodes do not respond from the queue, and
+        return whether there were any. The lock would otherwise be unused until their leases expire.
+        A node that responds removes its own dead standbys. Raises CallFailed."""
+        queue, tenure = self._queue, self._tenure
+        if tenure.must_stop or self._host.now() < self._dequeue_at:
+            return False
+        found = queue.candidates()
+        dead = [each for each in found[1:] if each.status.may_be_dequeued]
+        for is_patient in (False, True):
+            if dead and not tenure.must_stop:
+                reachable = queue.reachable_nodes(is_patient=is_patient)
+                dead = [each for each in dead if each.node not in reachable]
+        if not dead or tenure.must_stop or found[0].lease != tenure.lease:
+            return False
+        holds = Compare(place_of(self._name, tenure.lease), ">", created=0)
+        queue.write(*(Delete(place_of(self._name, each.lease)) for each in dead), only_if=[holds])
+        self._dequeue_at = self._host.now() + 5 * POLL_S
+        return True
 
     # ---- after STOPPING
 
@@ -309,6 +333,8 @@ class HolderStates:
             self._host.debug("keeping the set until another set has left this host", "decision")
             self._awaits_turn = True
             return
+        if agent.state is State.RUNNING and not is_by_check and self.dequeue_unreachable():
+            return  # the next poll ranks the remaining hosts
         if not self._tenure.may_be_running and Status.of(queue_status) is not Status.WAITS:
             self._tenure.pause()  # an agent of 0.1 may choose otherwise, and pass it back
         message = f"releasing the lock: this host leaves {self._name} to {successor.node}"

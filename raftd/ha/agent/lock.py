@@ -48,6 +48,8 @@ class QueuePlace(AsyncLock):
 
     def set_state(self, state: str) -> None:
         self.state = state
+        if state and self._lock_request:  # resuming the session recreates a deleted key
+            self._lock_request = replace(self._lock_request, process=state)
 
     def set_reserve(self, seconds: float) -> None:
         """Count the lease as lost this long before `until`."""

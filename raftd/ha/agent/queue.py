@@ -52,8 +52,14 @@ refuses it, because too little time would be left for an election."""
 class _QuickCall(Call[T]):
     """A call for which the node waits only briefly for other members."""
 
+    wait_s = 0.05
+
     def within(self, seconds: float | None) -> Parameters:
-        return super().within(min(seconds or TIMEOUT_S, 0.05))
+        return super().within(min(seconds or TIMEOUT_S, self.wait_s))
+
+
+class _RollCall(_QuickCall[T]):
+    wait_s = 0.5
 
 
 class Queue:
@@ -155,6 +161,10 @@ class Queue:
             return {host.strip("[]"): name for host, name in hosts.items() if host}
 
         return self._do(_QuickCall(f"{NODE}.GetStatus", {}, read))
+
+    def reachable_nodes(self, *, is_patient: bool) -> set[str]:
+        call = (_RollCall if is_patient else _QuickCall)(f"{NODE}.GetStatus", {}, dict)
+        return {each["name"] for each in self._do(call)["status"]["members"] if each["reachable"]}
 
     def cluster_id(self) -> str:
         return str(self._do(_QuickCall(f"{NODE}.GetStatus", {}, dict))["status"]["cluster_id"])

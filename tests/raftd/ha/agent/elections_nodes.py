@@ -94,6 +94,7 @@ class Nodes:
     def _serve(self, name):
         api = self._apis[name] = Api(self.cluster[name].node, reload=bool)
         api.leases._renewer.boot_clock = self._clock
+        api.locks.dequeue_dead_standbys()
         self._methods = {}
 
     def restart(self, name, away_s, *, is_planned=True):
