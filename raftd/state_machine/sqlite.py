@@ -10,6 +10,7 @@ import errno
 import logging
 import sqlite3
 import threading
+import weakref
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
@@ -233,6 +234,8 @@ class SqliteState:
                 connection.set_progress_handler(self._must_stop, _PROGRESS_STEPS)
                 return content_hash(connection, formats.hashed_tables(connection, self._tables))
 
+        # A node that stops may never call it.
+        weakref.finalize(compute, connection.close).atexit = False
         return compute
 
     def keep(self, context: bytes) -> None:

@@ -12,6 +12,7 @@ _HARMLESS = re.compile(
     r"(clock_\w+|get\w+|rt_sig\w+|mmap|munmap|mremap|mprotect|madvise|brk|futex|exit\w*|uname|dup2?"
     r"|p?poll|p?select6?|epoll_\w+|restart_syscall|kill|tgkill|pidfd_\w+|memfd_create|setpriority"
     r"|socket|bind|setsockopt|shutdown|recv\w+|set_robust_list|rseq|prlimit64|sched_\w+)\("
+    r"|prctl\(PR_SET_NAME"
 )
 _ON_FILES = re.compile(
     r"(open|\w*stat[x]?|f?access|readlink|symlink|unlink|rename|f?chmod|mkdir|p?read|p?write|lseek"

@@ -196,7 +196,9 @@ def test_what_is_no_database_is_made_anew(
     assert "kv.db is corrupt" in caplog.text
     fill(store, 3)
     store.close()
-    assert SqliteState(state).last_applied == 3
+    store = SqliteState(state)
+    assert store.last_applied == 3
+    store.close()
 
 
 @pytest.mark.parametrize("make", OTHER_FORMATS.values(), ids=OTHER_FORMATS)

@@ -43,7 +43,7 @@ MALFORMED = {
     "after the end": b'{"method":"%s"} {}' % VERSION.encode(),
     "NaN": b'{"method":"%s","parameters":{"key":NaN}}' % PUT.encode(),
     "nested": b'{"method":"%s","parameters":' % PUT.encode() + b'{"key":' * 100_000,
-    "nested and closed": b'{"method":"a","x":' + b"[" * 100_000 + b"]" * 100_000 + b"}",
+    "nested and closed": b'{"method":"a","x":' + b"[" * 500_000 + b"]" * 500_000 + b"}",
     "not UTF-8": b'{"method":"\xff\xfe"}',
     "not UTF-8 in parameters": b'{"method":"%s","parameters":{"key":"\xff"}}' % PUT.encode(),
     "half a surrogate": b'{"method":"\\ud800"}',

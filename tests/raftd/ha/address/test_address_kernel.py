@@ -244,7 +244,9 @@ print(int(systemd.recv(999).split(b"USEC=")[1].split()[0]) < 24e6, stop(pid))
 
 
 def test_the_program_starts_without_slow_modules():
-    program = "import sys, raftd.ha.address.main; print(*sys.modules)"
+    """Locking memory needs ctypes, which imports threading in Python 3.14."""
+    program = "import sys, ctypes; old = {*sys.modules}; import raftd.ha.address.main"
+    program += "; print(*sys.modules.keys() - old)"
     loaded = subprocess.check_output([sys.executable, "-Sc", program], cwd=REPOSITORY, text=True)
     assert not {"enum", "re", "socket", "threading", "typing"} & {*loaded.split()}
 
