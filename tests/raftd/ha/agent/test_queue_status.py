@@ -13,6 +13,7 @@ from raftd.workloads.status import Status
 
 
 class Place(QueuePlace):
+    _lock_request = None
     lease = 1
 
     def __init__(self):
