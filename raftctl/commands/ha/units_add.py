@@ -215,7 +215,8 @@ def _change(
     warnings = list(units_report.about_old_setup(plan, asked.removed or ()))
     if plan.changes and not dry_run:
         adding.apply(plan, graph, is_standby=is_standby)
-    if settles := plan.changes and not dry_run and (plan.has_agent or plan.starts_agent):
+    can_queue = (plan.has_agent or plan.starts_agent) and not status.get("restore_wait_ms")
+    if settles := plan.changes and not dry_run and can_queue:
         queue = adding.settle(session, plan, node)
         is_syncing = adding.is_syncing(plan)
         failure = adding.try_check(plan) if failure is None else failure

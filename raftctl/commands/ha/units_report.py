@@ -83,7 +83,9 @@ def about_hosts(plan: Plan, queue: Sequence[Candidate], status: Mapping[str, Any
     node, check = status["node"], plan.settings.check
     excused = Status.UNFIT if check and (check.exclusive or not check.required) else None
     unable = {each.node for each in queue[1:] if not each.works and each.status is not excused}
-    if len({node, *(each.node for each in queue)} - unable) < 2:
+    if status.get("restore_wait_ms"):
+        yield f"{plan.unit} cannot start until the wait after the restore or recovery has ended"
+    elif len({node, *(each.node for each in queue)} - unable) < 2:
         yield f"{plan.unit} has no standby yet, so the loss of one host would stop it"
     if check and (warning := false_match(check, [plan.unit], node)):
         yield f"{plan.unit}: {warning}"

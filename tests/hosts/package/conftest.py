@@ -68,7 +68,7 @@ def systems() -> dict[str, Path]:
 @pytest.fixture(scope="session", params=debian.SUITES)
 def system(request: pytest.FixtureRequest, systems: dict[str, Path]) -> Path:
     """A minimal Debian system."""
-    return systems[request.param]
+    return systems.get(request.param) or debian.system(request.param)
 
 
 @pytest.fixture(scope="session")

@@ -51,13 +51,16 @@ def test_a_held_service_returns_on_one_host_with_correct_dates(hosts):
         stop_held_services(second)
         set_aside(hosts, *hosts)
         start_cluster(hosts, first.sh("raftd restore /root/backup"))
+        third.write("/etc/systemd/system/app.service", APP)
+        added = units(third, "add app --address 192.0.2.10/24")
+        assert "wait after the restore" in str(added["warnings"])
         holder(hosts, "app")
         first.until("raftctl status --check")
 
         first.sh("raftctl units move app node1; raftctl units hold app")
         set_aside(hosts, "node2", "node3")
         stop_held_services(first)
-        for host in (second, first):
+        for host in (third, second, first):
             host.sh("systemctl stop raftd-elect@app")
         first.sh("systemctl stop raftd@node1")
         recover = ("raftd", "recover", "/var/lib/raftd/node1")
@@ -65,7 +68,7 @@ def test_a_held_service_returns_on_one_host_with_correct_dates(hosts):
         start_cluster(hosts, first.out(*recover, "--yes", plan))
         first.until("sleep 1; raftctl -o json status | grep -E 'restore_wait_ms\": ?0'", 120)
         assert not any(host.has_processes("app.service") for host in hosts.values())
-        for host in (first, second):
+        for host in (first, second, third):
             host.sh("systemctl start raftd-elect@app")
             assert holder(hosts, "app") == "node1"
         first.until("raftctl status --check")
