@@ -66,6 +66,7 @@ def units(ctx: click.Context) -> None:
     found = Survey(session)
     status = session.call(f"{NODE}.GetStatus", {"timeout_ms": _PEER_TIMEOUT_MS})["status"]
     failed = _causes(status, "agent-failed")  # such an agent is in no queue
+    down = _causes(status, "service-down")
     names = sorted({*found.units, *failed})
     printer = session.printer
     if session.json:
@@ -75,11 +76,14 @@ def units(ctx: click.Context) -> None:
         rows = [_row(name, found) for name in names]
         printer.lines(table.render(_HEADS, rows, printer.columns, printer.paint))
         hints = [f"{name}: {cause}" for name, cause in failed.items()]
-        for name, cause in _causes(status, "service-down").items():
-            if (holder := found.runs(name)) and not holder.has_failed:  # its row looks healthy
+        for name, cause in down.items():
+            looks_healthy = (holder := found.runs(name)) and not holder.has_failed
+            if looks_healthy or name not in names:
                 hints.append(f"{name}: {cause}")
         hints += [hint for name in sorted(found.units) for hint in _hints(name, found)]
         printer.lines(printer.paint(text.clean(hint), "bad") for hint in hints)
+    elif down:
+        printer.lines(text.clean(f"{name}: {cause}") for name, cause in down.items())
     else:
         printer.lines(["no elected services: no raftd-elect@UNIT agent has requested a lock"])
 

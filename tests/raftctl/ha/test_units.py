@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from raftd.ha.cluster import survey
+from raftd.ha.cluster import findings, survey
 from raftd.ha.cluster.session import Session
 from raftd.workloads.status import Status
 from tests.raftctl.conftest import Golden, Raftctl
@@ -270,3 +270,13 @@ def test_an_ip_address_stands_for_its_set(raftctl, cluster, word, unit):
     cluster.keys["raftd/agents/app.service/1.json"] = json.dumps(report)
     done = raftctl("units", "move", word, "node1")
     assert (done.code, done.text) == ((0, f"node1 runs {unit}\n") if unit else (5, ""))
+
+
+@pytest.mark.parametrize("has_others", [True, False])
+def test_a_service_without_a_queue_is_listed_as_down(raftctl, daemon, has_others):
+    cluster = Cluster(daemon)
+    if not has_others:
+        cluster.units.clear()
+    down = findings.make("service-down", "critical", "web.service", "the service is down", "")
+    daemon.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [down]}}
+    assert "web.service: the service is down" in raftctl("units").text
