@@ -5,10 +5,12 @@ bundles the versions in the lock (requirements.txt), in a directory that no othe
 cffi is Debian's. The bundled copies receive no Debian security updates: see
 docs/install/bundled-libraries.md.
 
-    python3 packaging/carry.py fetch               packages in the lock -> packaging/wheels
+    python3 packaging/carry.py fetch [MACHINE]     packages in the lock -> packaging/wheels
     python3 packaging/carry.py unpack DIRECTORY    packaging/wheels -> modules below DIRECTORY
     python3 packaging/carry.py sources DIRECTORY   packaging/wheels -> DIRECTORY/pynng, to compile
     python3 packaging/carry.py list DIRECTORY      print what is bundled; DIRECTORY as for `sources`
+
+MACHINE selects the wheels for a build on another architecture, such as aarch64.
 
 Only `fetch` needs the network. Whenever a file is read, its SHA-256 must be in the lock. The script
 uses only the standard library.
@@ -52,10 +54,10 @@ _PIN = re.compile(r"^([a-z0-9-]+)==(\S+)((?: \\\n +--hash=\S+)+)", re.MULTILINE)
 
 def main(arguments: list[str]) -> None:
     match arguments:
-        case ["fetch"]:
+        case ["fetch", *machine] if len(machine) <= 1:
             WHEELS.mkdir(exist_ok=True)
             for package, version, hashes in pins(LOCK):
-                fetch_package(package, version, hashes)
+                fetch_package(package, version, hashes, *machine)
         case ["unpack", directory]:
             for package, version, hashes in pins(LOCK):
                 unpack_package(package, version, hashes, Path(directory))
@@ -69,7 +71,7 @@ def main(arguments: list[str]) -> None:
             for package, version, kind in sorted(bundled(Path(directory))):
                 print(f"{package:<20} {version:<14} {kind}")
         case _:
-            sys.exit(f"usage: {sys.argv[0]} fetch | (unpack | sources | list) DIRECTORY")
+            sys.exit(f"usage: {sys.argv[0]} fetch [MACHINE] | (unpack | sources | list) DIRECTORY")
 
 
 def bundled(sources: Path) -> Iterator[tuple[str, str, str]]:
@@ -98,9 +100,9 @@ def pins(lock: Path) -> Iterator[tuple[str, str, set[str]]]:
             yield package, version, set(re.findall(r"sha256:([0-9a-f]{64})", hashes))
 
 
-def fetch_package(package: str, version: str, hashes: set[str]) -> None:
+def fetch_package(package: str, version: str, hashes: set[str], machine: str = "") -> None:
     """Put a package's files into WHEELS, unless they are there."""
-    if stored(package, version, hashes):
+    if stored(package, version, hashes, machine):
         return
     index = f"{os.environ.get('PIP_INDEX_URL', INDEX).rstrip('/')}/{package}/"
     try:
@@ -109,7 +111,7 @@ def fetch_package(package: str, version: str, hashes: set[str]) -> None:
         for link in (urllib.parse.urljoin(index, html.unescape(link)) for link in links):
             url = urllib.parse.urldefrag(link).url
             urls[url.rpartition("/")[2]] = url
-        names = wanted(package, version, urls)
+        names = wanted(package, version, urls, machine)
         for name in names:
             content = fetch(urls[name])
             if hashlib.sha256(content).hexdigest() not in hashes:
@@ -119,14 +121,14 @@ def fetch_package(package: str, version: str, hashes: set[str]) -> None:
     except CannotFetch as error:
         sys.exit(f"carry: {package} {version} is not to be had: {error}")
     if not names:
-        sys.exit(f"carry: {index} has no {package} {version} for this machine")
+        sys.exit(f"carry: {index} has no {package} {version} for {machine or 'this machine'}")
 
 
-def stored(package: str, version: str, hashes: set[str]) -> list[Path]:
+def stored(package: str, version: str, hashes: set[str], machine: str = "") -> list[Path]:
     """Return a package's files in WHEELS that have a locked hash and are needed here. If there are
     none, they must be fetched."""
     there = {path.name: path for path in WHEELS.glob("*")}
-    found = [there[name] for name in wanted(package, version, there)]
+    found = [there[name] for name in wanted(package, version, there, machine)]
     for path in found:
         if hashlib.sha256(path.read_bytes()).hexdigest() not in hashes:
             sys.exit(f"carry: {path} does not have the SHA-256 in the lock: delete it")
@@ -141,19 +143,20 @@ def fetched(package: str, version: str, hashes: set[str]) -> list[Path]:
     return files
 
 
-def wanted(package: str, version: str, names: Collection[str]) -> list[str]:
+def wanted(package: str, version: str, names: Collection[str], machine: str = "") -> list[str]:
     """Choose from the names of a package's files: one wheel for all Pythons, otherwise the wheels
     for each, otherwise the source. Returns nothing if some of them are missing."""
+    machine = machine or platform.machine()
     stem = f"{package.replace('-', '_')}-{version}"
     source = [name for name in names if name == f"{stem}.tar.gz"]
     if package in FROM_SOURCE:
         return source
     own = sorted(name for name in names if name.startswith(f"{stem}-"))
     pure = [name for name in own if re.search(r"-py3[^-]*-none-any\.whl$|-py2\.py3-none", name)]
-    stable = r"-cp3(\d|10|11)-abi3-manylinux.*_" + platform.machine() + r"\.whl$"
+    stable = r"-cp3(\d|10|11)-abi3-manylinux.*_" + machine + r"\.whl$"
     if for_all_pythons := [name for name in own if re.search(stable, name)] or pure:
         return for_all_pythons[:1]
-    tag = r"-{0}-{0}-manylinux.*_" + platform.machine() + r"\.whl$"
+    tag = r"-{0}-{0}-manylinux.*_" + machine + r"\.whl$"
     built = [name for python in PYTHONS for name in own if re.search(tag.format(python), name)]
     return built if len(built) == len(PYTHONS) else source
 

@@ -106,6 +106,17 @@ def test_a_file_with_another_hash_is_not_unpacked(carry: Any, tmp_path: Path) ->
     assert not (tmp_path / "lib").exists()
 
 
+def test_wheels_of_another_architecture_are_fetched_but_not_used(carry: Any) -> None:
+    own, other = (f"ab-1.0-cp311-abi3-manylinux2014_{each}.whl" for each in (MACHINE, "aarch64"))
+    index = f'<a href="{own}"> <a href="{other}">'.encode()
+    carry.fetch = lambda url: b"wheel" if url.endswith(".whl") else index
+    lock(carry, "ab", "1.0", b"wheel")
+    carry.main(["fetch"])
+    carry.main(["fetch", "aarch64"])
+    assert {each.name for each in carry.WHEELS.iterdir()} == {own, other}
+    assert carry.fetched(*next(carry.pins(carry.LOCK))) == [carry.WHEELS / own]
+
+
 def test_a_missing_package_is_named(carry: Any, tmp_path: Path) -> None:
     lock(carry, "ab", "1.0", b"")
     with pytest.raises(SystemExit, match=r"lacks ab 1\.0"):
