@@ -19,7 +19,7 @@ too. If a crash occurs before the first fdatasync completes, the slot being writ
 torn, and the other slot holds the acknowledged state. After that, the roles are reversed. The
 second copy protects against bit flips: once a save has returned, one corrupt slot cannot restore an
 older state. The slots are 4096 bytes apart, so that no write touches the physical sector or the
-memory page of the slot that is in effect.
+4 KiB memory page of the slot that is in effect.
 
 Every start writes and syncs both slots again. What a killed process wrote without syncing is still
 in the page cache and looks durable, but is not.
