@@ -63,6 +63,8 @@ def slow_disk(hosts, leader, other):
     with subprocess.Popen(["strace", "-fqq", "-o", os.devnull, *delay, "-p", pid]) as strace:
         try:
             other.until(f"raftctl kv put a 1; raftctl doctor | grep 'disk-s.* {leader.name}'")
+            # The finding can precede the change of leader.
+            other.until(f"raftctl kv put a 1; raftctl leader | grep -v {leader.name}")
         finally:
             strace.terminate()
     says(other, "doctor", f"disk-slow {leader.name}")
