@@ -260,6 +260,8 @@ def queue(store: Store) -> Iterator[Queue]:
 
 
 class Held(QueuePlace):
+    _lock_request = None
+
     def __init__(self) -> None:
         self.state = Status.WAITS
 
