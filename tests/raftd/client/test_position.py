@@ -55,14 +55,14 @@ def test_each_revision_once_and_in_order(
     writes: list[Write], current: bool, data: st.DataObject
 ) -> None:
     server = Server(writes)
-    server.newest = data.draw(st.integers(0, len(writes)), "newest at the beginning")
+    server.newest = data.draw(st.integers(0, len(writes)), label="newest at the beginning")
     position = Position("", prefix=True, after=None, current=current)
     if (call := position.newest()) is not None:
         position.begin(call.answer(server.page(call.parameters, 1)))
     seen = Seen(server, 0 if current else server.newest)
     while seen.revision < len(writes):
-        server.newest = data.draw(st.integers(server.newest, len(writes)), "newest")
-        server.trimmed = data.draw(st.integers(server.trimmed, server.newest), "trimmed")
+        server.newest = data.draw(st.integers(server.newest, len(writes)), label="newest")
+        server.trimmed = data.draw(st.integers(server.trimmed, server.newest), label="trimmed")
         page = position.next_call()
         if page is not None:
             seen.take(position.read(page.answer(server.page(page.parameters, 2))))
@@ -73,7 +73,7 @@ def test_each_revision_once_and_in_order(
         except CallError as error:
             position.refused(error)
             continue
-        received = data.draw(st.integers(0, len(replies)), "received before the stream ends")
+        received = data.draw(st.integers(0, len(replies)), label="received before the stream ends")
         for reply in replies[:received]:
             seen.take(position.follow(stream.answer(reply)))
         if received == len(replies) and server.newest == len(writes):
