@@ -205,6 +205,9 @@ class Election:
                 agent.poll_hold(place)
             if tenure.hold:
                 return Event.HOLD_SAVED
+            if tenure.is_stopping:  # otherwise, the agent's own kill would count as a failure
+                self._host.report_status(f"stopping {self._name}: did not confirm the lock in time")
+                return Event.INTRUDED
             if tenure.has_lock:
                 return Event.GRANTED
             self._poll_set()

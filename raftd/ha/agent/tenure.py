@@ -64,6 +64,8 @@ class Tenure:
         self.token = 0
         """The lock's token, which a reloading holder passes to its successor. The node needs a
         write to confirm a resumed lock, and the successor must not depend on that."""
+        self.is_stopping = False
+        """This process has closed the guard to stop or kill the set, and the stop is incomplete."""
         self._is_ready = False
         """systemd has been told that the agent has started."""
         if self.hold:
@@ -87,6 +89,8 @@ class Tenure:
     def _apply(self, change: Change) -> None:
         old, was_fenced = self.position, self.is_fenced
         self.position = after(self.position, change)
+        self.is_stopping |= change is Change.FORBIDDEN
+        self.is_stopping &= self.position.run is Run.FORBIDDEN
         if was_fenced and not self.is_fenced:
             self._save_fence(None)
         if self.position != old:
