@@ -205,11 +205,8 @@ class Election:
                 agent.poll_hold(place)
             if tenure.hold:
                 return Event.HOLD_SAVED
-            if tenure.is_stopping:  # otherwise, the agent's own kill would count as a failure
-                self._host.report_status(f"stopping {self._name}: did not confirm the lock in time")
-                return Event.INTRUDED
             if tenure.has_lock:
-                return Event.GRANTED
+                return self._accept_lock()
             self._poll_set()
             if tenure.must_stop or (tenure.may_be_running and place.waiting is not None):
                 self._host.report_status(f"stopping {self._name}: {self._describe_holder()}")
@@ -224,6 +221,12 @@ class Election:
             agent.reload_if_requested()
             recovery.poll(place)
             self._stand_by(failback)
+
+    def _accept_lock(self) -> Event:
+        if self._tenure.is_stopping:  # otherwise, the agent's own kill would count as a failure
+            self._host.report_status(f"stopping {self._name}: did not confirm the lock in time")
+            return Event.INTRUDED
+        return Event.GRANTED
 
     def _stand_by(self, failback: Failback) -> None:
         """Publish this host's status and report, and wait briefly for the lock."""
