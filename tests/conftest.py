@@ -82,6 +82,14 @@ def _limit_of_open_files() -> Iterator[None]:
 
 
 @pytest.fixture(autouse=True)
+def _check_user_is_restored() -> Iterator[None]:
+    """A leaked patch that pretends to be root would pass in CI, and fail for all other users."""
+    before = os.geteuid
+    yield
+    assert os.geteuid is before
+
+
+@pytest.fixture(autouse=True)
 def _order_of_tasks() -> None:
     """trio runs tasks that are ready in a random order. In virtual time, nothing else is random."""
     trio._core._run._r.seed(TASKS_SEED)

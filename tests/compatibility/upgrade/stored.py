@@ -1,6 +1,7 @@
 """Unpacks fixtures, runs their nodes in virtual time, and reads the keys in a state."""
 
 import json
+import lzma
 import subprocess
 from contextlib import asynccontextmanager, closing
 
@@ -17,8 +18,8 @@ from tests.raftd.node.cluster import Cluster, Weather, until
 
 def unpack(name, directory):
     """Returns what is expected of it."""
-    archive = FIXTURES / f"{name}.tar.xz"
-    subprocess.run(["tar", "--no-same-owner", "-xmf", archive, "-C", directory], check=True)
+    archive = lzma.decompress((FIXTURES / f"{name}.tar.xz").read_bytes())  # xz may not be installed
+    subprocess.run(["tar", "--no-same-owner", "-xm", "-C", directory], input=archive, check=True)
     return json.loads((directory / "expected.json").read_text())
 
 

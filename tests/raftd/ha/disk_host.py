@@ -125,29 +125,28 @@ class DiskHost:
 
 
 @pytest.fixture
-def host(tmp_path):
+def host(tmp_path, monkeypatch):
     fake = DiskHost(tmp_path)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(copies, "STATUS", str(tmp_path / "drbd"))
-        patch.setattr(copies, "RUN", str(tmp_path / "run/raftd-disk"))
-        for module, name in (copies, "SAVED"), (drbd, "RESOURCES"), (directory, "UNITS"):
-            patch.setattr(module, name, str(tmp_path / name))
-        patch.setattr(copies, "SYS", str(tmp_path / "sys"))
-        patch.setattr(device_names, "DEV", str(tmp_path / "dev"))
-        patch.setattr(Worker, "submit", lambda _, work: work())
-        patch.setattr(drbd, "LOCKS", str(tmp_path))
-        patch.setattr(files, "TOP", str(tmp_path))
-        patch.setattr(nfs, "TOP", str(tmp_path))
-        patch.setattr(Session, "call", fake.call)
-        patch.setattr(subprocess, "Popen", fake.start)
-        patch.setattr(release, "kill_users", lambda *_: fake.commands.append("kill"))
-        patch.setattr(directory, "fill", lambda *_: fake.commands.append("mke2fs"))
-        patch.setattr(directory, "create", lambda _: None)
-        patch.setattr(directory, "users_of", lambda _: [])
-        patch.setattr(directory, "owners", lambda _: ())
-        for entry_point in ("raftd.ha.disk.main", "raftctl.commands.ha.disks"):
-            patch.setattr(f"{entry_point}.Clock", lambda: fake.clock)
-        patch.setattr("os.fsync", lambda _: None)
-        patch.setattr("os.geteuid", lambda: 0)
-        patch.setattr("syslog.syslog", lambda *_: None)
-        yield fake
+    monkeypatch.setattr(copies, "STATUS", str(tmp_path / "drbd"))
+    monkeypatch.setattr(copies, "RUN", str(tmp_path / "run/raftd-disk"))
+    for module, name in (copies, "SAVED"), (drbd, "RESOURCES"), (directory, "UNITS"):
+        monkeypatch.setattr(module, name, str(tmp_path / name))
+    monkeypatch.setattr(copies, "SYS", str(tmp_path / "sys"))
+    monkeypatch.setattr(device_names, "DEV", str(tmp_path / "dev"))
+    monkeypatch.setattr(Worker, "submit", lambda _, work: work())
+    monkeypatch.setattr(drbd, "LOCKS", str(tmp_path))
+    monkeypatch.setattr(files, "TOP", str(tmp_path))
+    monkeypatch.setattr(nfs, "TOP", str(tmp_path))
+    monkeypatch.setattr(Session, "call", fake.call)
+    monkeypatch.setattr(subprocess, "Popen", fake.start)
+    monkeypatch.setattr(release, "kill_users", lambda *_: fake.commands.append("kill"))
+    monkeypatch.setattr(directory, "fill", lambda *_: fake.commands.append("mke2fs"))
+    monkeypatch.setattr(directory, "create", lambda _: None)
+    monkeypatch.setattr(directory, "users_of", lambda _: [])
+    monkeypatch.setattr(directory, "owners", lambda _: ())
+    for entry_point in ("raftd.ha.disk.main", "raftctl.commands.ha.disks"):
+        monkeypatch.setattr(f"{entry_point}.Clock", lambda: fake.clock)
+    monkeypatch.setattr("os.fsync", lambda _: None)
+    monkeypatch.setattr("os.geteuid", lambda: 0)
+    monkeypatch.setattr("syslog.syslog", lambda *_: None)
+    return fake
