@@ -1,5 +1,6 @@
 """The release of a disk that the kernel's NFS server exports, and the review of its setup."""
 
+import os
 import subprocess
 
 import pytest
@@ -38,6 +39,7 @@ OUTPUTS = {
 @pytest.fixture(autouse=True)
 def _server(host, monkeypatch):
     monkeypatch.setattr(settings, "DIRECTORY", str(host.top))
+    monkeypatch.setattr(os, "geteuid", os.getuid)  # the owner of the settings file
     monkeypatch.setattr(nfs, "mounts", lambda: [("147:100", "/export/bound"), ("8:1", "/home")])
     host.arrange(FROZEN)
     configure(host)
