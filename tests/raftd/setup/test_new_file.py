@@ -39,7 +39,7 @@ def etc(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def init_node2() -> Result:
     """Run `raftd init` on the second of two hosts."""
-    command = ["init", "--trust-network", "node1=192.0.2.1", "node2=localhost"]
+    command = ["init", "--trust-network", "node1=192.0.2.1", "node2=127.0.0.1"]
     result = CliRunner().invoke(cli, command)
     assert result.exit_code == 0, result.output
     return result
