@@ -52,14 +52,17 @@ def write(files: Files, path: Path, kind: str, value: msgspec.Struct, version: i
 def read(files: Files, path: Path, kind: str, shape: type[T]) -> T | None:
     """Return the document at `path`, or None if there is none.
 
-    Raises DirectoryDamaged, DirectoryMismatch.
+    It is safe to call during a `write`. Raises DirectoryDamaged, DirectoryMismatch.
     """
     size = files.size(path)
     if size is None:
         return None
     if size > MAX_BYTES:
         raise DirectoryDamaged(path, f"the file is too large ({size} bytes)")
-    body = _body(path, kind, files.read_file(path, size))
+    data = files.read_file(path, size + 1)
+    if len(data) > size:  # A longer document has replaced it.
+        data = files.read_file(path, MAX_BYTES)
+    body = _body(path, kind, data)
     try:
         return msgspec.json.decode(body, type=shape)
     except msgspec.DecodeError as error:

@@ -7,6 +7,7 @@ import pytest
 
 from raftd.storage import document
 from raftd.storage.errors import DirectoryDamaged, DirectoryMismatch, DiskFull
+from raftd.storage.files import REAL_FILES, RealFiles
 from tests.raftd.storage.simulation import ROOT, SimulatedFiles
 
 PATH = ROOT / "thing"
@@ -32,6 +33,22 @@ def test_a_document_is_read_as_it_was_written() -> None:
         document.write(files, PATH, "thing", Thing(number, b"\0\xff"))
         assert read(files) == Thing(number, b"\0\xff")
     assert files.listdir(ROOT) == ["thing"]
+
+
+@pytest.mark.parametrize("number", [1, 22, 333, 10**18])
+@pytest.mark.parametrize("after", ["size", "open", "pread"])
+def test_a_document_that_is_replaced_during_a_read_is_not_corrupt(tmp_path, after, number):
+    path, files = tmp_path / "thing", RealFiles()
+    document.write(REAL_FILES, path, "thing", Thing(10))
+
+    def call_and_replace(*args):
+        result = getattr(REAL_FILES, after)(*args)
+        document.write(REAL_FILES, path, "thing", Thing(number))
+        return result
+
+    setattr(files, after, call_and_replace)
+    assert document.read(files, path, "thing", Thing) in (Thing(10), Thing(number))
+    assert document.read(REAL_FILES, path, "thing", Thing) == Thing(number)
 
 
 def test_every_changed_bit_and_every_cut_is_noticed() -> None:
