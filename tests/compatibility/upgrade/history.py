@@ -17,7 +17,9 @@ FIRST, SECOND, THIRD, FOURTH, FIFTH = "965bcf1", "caec2c7", "7e25d16", "d46ed30"
 """The commits of the two releases called 0.1.0, and of 0.2.0, 0.3.0 and 0.4.0."""
 SIXTH = "1f094ba"
 """The commit of 0.5.0."""
-PREVIOUS = SIXTH
+SEVENTH = "e81772d"
+"""The commit of 0.6.0."""
+PREVIOUS = SEVENTH
 """The latest release, from which most users will upgrade."""
 REQUIRED = "RAFTD_TESTS_REQUIRED"
 GIT_DIRECTORY = REPOSITORY / ".git"

@@ -12,12 +12,21 @@ from pathlib import Path
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.state_machine import features
 from tests.compatibility.upgrade import history
-from tests.compatibility.upgrade.history import FIFTH, FIRST, FOURTH, SECOND, SIXTH, THIRD
+from tests.compatibility.upgrade.history import FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD
 from tests.support.paths import REPOSITORY
 from tests.support.waiting import wait_until
 
 CURRENT = "current"
-LEVELS = {FIRST: 1, SECOND: 1, THIRD: 2, FOURTH: 3, FIFTH: 4, SIXTH: 4, CURRENT: features.SUPPORTED}
+LEVELS = {
+    FIRST: 1,
+    SECOND: 1,
+    THIRD: 2,
+    FOURTH: 3,
+    FIFTH: 4,
+    SIXTH: 4,
+    SEVENTH: 4,
+    CURRENT: features.SUPPORTED,
+}
 """The feature level that each supports."""
 INTERRUPTED = (ExitCode.NO_QUORUM, ExitCode.OUTCOME_UNKNOWN)
 """The exit statuses of a raftctl command that an election has interrupted."""
