@@ -17,6 +17,7 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.local import settings
 from raftd.ha.local.admission import unsaved_sets, validate_set
 from raftd.ha.local.files import Files
+from raftd.ha.systemd.storage import find_storage
 from raftd.ha.systemd.unit import elected_name, query, service_for
 from raftd.ha.systemd.unit_set import Graph, mount_users
 
@@ -66,12 +67,16 @@ def _check_set(name: str, *, saves: bool) -> None:
     """Validate the set and its settings. Raises Failure if an agent would reject them."""
     files = Files(name)
     graph, saved = Graph(query, files.hints()), files.other_sets()
-    verdict = validate_set(graph, name, {**saved, **unsaved_sets(graph, files)})
+    others = {**saved, **unsaved_sets(graph, files)}
+    verdict = validate_set(graph, name, others)
     verdict = verdict.tolerated(is_enabled=files.is_enabled())
-    if saves and not files.is_registered():
+    if saves:
         try:
-            files.save(verdict.members, saved)
-            files.save_users(mount_users(graph, verdict.members))
+            if not files.is_registered():
+                files.save(verdict.members, saved)
+                files.save_users(mount_users(graph, verdict.members))
+            # A running agent of 0.6.0 or earlier saves its members, but not its storage helpers.
+            files.save_storage(find_storage(graph, files.members(), others, files.storage_units()))
         except OSError as error:
             raise Failure(f"cannot save the set of {name}: {error}") from None
     if verdict.refusal is not None:

@@ -23,6 +23,7 @@ from raftd.ha.cluster.survey import Survey
 from raftd.ha.local import settings
 from raftd.ha.local.admission import unsaved_sets, validate_set
 from raftd.ha.local.files import Files
+from raftd.ha.systemd.storage import find_storage
 from raftd.ha.systemd.unit import check_loaded, query
 from raftd.ha.systemd.unit_set import Graph
 from raftd.workloads import services
@@ -101,8 +102,14 @@ def _on_this_host(name: str) -> tuple[dict[str, Any], Failure | None]:
     members, refusal, *_ = verdict.tolerated(is_enabled=files.is_enabled())
     names = [each.name for each in members]
     margins = chosen.margins_for(names)
+    storage = find_storage(graph, members, others, files.storage_units())
     found: dict[str, Any] = {
         "set": [{"unit": m.name, "role": m.role, "state": graph[m.name].state} for m in members],
+        "storage_helpers": [helper.name for helper in storage.helpers],
+        "storage_warnings": storage.warnings,
+        "devices": [
+            {"path": path, "missing": files.lacks_device(path)} for path in storage.devices
+        ],
         "ttl_ms": round(margins.ttl_s * 1000),
         "stop_time_ms": round((margins.term_s - margins.kill_s) * 1000),
         "fence": margins.fences,
@@ -124,6 +131,15 @@ def _check(check: settings.CheckSettings, units: list[str]) -> dict[str, Any]:
     return found
 
 
+def _storage_facts(shown: dict[str, Any]) -> Iterator[tuple[str, str]]:
+    for device in shown["devices"]:
+        yield "Device", device["path"] + (" (missing)" if device["missing"] else "")
+    for helper in shown["storage_helpers"]:
+        yield "Helper", helper
+    for warning in shown["storage_warnings"]:
+        yield "Warning", warning
+
+
 def _facts(found: dict[str, Any], preference: Preference) -> Iterator[tuple[str, str]]:
     ttl = words.duration(found["ttl_ms"])
     if (held_ms := found["holder_ttl_ms"]) not in {None, found["ttl_ms"]}:
@@ -133,6 +149,7 @@ def _facts(found: dict[str, Any], preference: Preference) -> Iterator[tuple[str,
     yield "Stop time", words.duration(found["stop_time_ms"])
     if found["fence"]:
         yield "Fence", "by watchdog"
+    yield from _storage_facts(found)
     if count := found["max_crashes"]:
         yield "Crashes", f"fails over after {count} in {words.duration(found['crash_window_ms'])}"
     if check := found["check"]:

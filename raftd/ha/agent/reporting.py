@@ -161,6 +161,7 @@ class Reporting:
             if (ip := ip_of(each.name))
         ]
         warnings = tuple(filter(None, (warning, *review.warnings, *dropped)))
+        warnings += tuple(runner.storage.warnings)
         return report._replace(
             in_effect=in_effect, warnings=warnings, unused_files=review.unused_files
         )

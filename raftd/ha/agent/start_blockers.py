@@ -71,6 +71,7 @@ class StartBlockers:
         self._resolved: dict[str, list[str]] = {}
         self._poll_at = self._members_at = 0.0
         self._missing = PeriodicTask[list[str]](host.programs, POLL_S, [])
+        """The programs and devices that this host lacks."""
         self._scripts: dict[str, str] = {}
         """The text of each local script, as it was last read."""
         self._is_outdated = False
@@ -151,7 +152,8 @@ class StartBlockers:
             if state == "failed":
                 return f"has failed ({text})"
         failed = {name for name, unit in self._runner.units.items() if unit.state == "failed"}
-        lacking = [each for each in self._missing.known if failed & {*self._programs[each]}]
+        programs = [path for path in self._missing.known if path in self._programs]
+        lacking = [path for path in programs if failed.intersection(self._programs[path])]
         return f"has failed ({lacking[0]} is missing)" if lacking else ""
 
     def check_files(self, wait: Wait) -> None:
@@ -166,7 +168,10 @@ class StartBlockers:
                 self.foreign_disks.update(m for m in self._plain_mounts if unescaped(m) == path[1:])
 
     def _find_missing(self, programs: Collection[str]) -> list[str]:
-        return [each for each in sorted(programs) if self._files.is_missing(each, self._volatile)]
+        files = self._files
+        missing = [path for path in sorted(programs) if files.is_missing(path, self._volatile)]
+        devices = filter(files.lacks_device, self._runner.storage.devices)
+        return [*missing, *(f"the device {path}" for path in devices)]
 
     def _read_units(self, wait: Wait) -> None:
         """Find what the set cannot start without, or its triggers cannot. A side job may fail."""
@@ -208,7 +213,7 @@ class StartBlockers:
         return Systemctl(self._host).query(wait, "show", f"--property={names}", "--", service)
 
     def _examine(self, programs: Collection[str], paths: list[str], wait: Wait) -> list[str]:
-        """Return the missing programs, and read those of `paths` that are local scripts. Reading
+        """Return what is missing, and read those of `paths` that are local scripts. Reading
         a script on one of the set's mounts could trigger an automount, or wait for a lost disk."""
         host, unread = (self._host, (*_PACKAGED, *(f"{each}/" for each in self._volatile)))
         paths = [path for path in paths if path[0] == "/" and not path.startswith(unread)]

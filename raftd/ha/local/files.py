@@ -21,6 +21,8 @@
                                 generator in packaging/ creates the guards, also at boot.
 /etc/raftd/elected/NAME.users   A line for each unit outside the set that requires a mount of it,
                                 with the kind of its guard: Assert or Condition.
+/etc/raftd/elected/NAME.storage A line for each unit in `Storage.guarded`, with its control group.
+                                It is separate because agents of 0.6.0 rewrite the other two files.
 /etc/raftd/elected/NAME.hold    The lease of a hold on this host.
 /etc/raftd/elected/NAME.holder  The node and the cluster ID of a hold on another host.
 /etc/raftd/elected/NAME.settings  The last valid settings, for the next boot. Only root can read it.
@@ -38,6 +40,7 @@ from __future__ import annotations
 import fcntl
 import os
 import re
+import stat
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from typing import NamedTuple
@@ -56,6 +59,7 @@ from raftd.ha.base.plain_files import (
 )
 from raftd.ha.fence.files import FenceFiles
 from raftd.ha.local import settings
+from raftd.ha.systemd.storage import HELPER, Storage
 from raftd.ha.systemd.unit import AGENT, TRIGGERS, address_of, disk_of, elected_by
 from raftd.ha.systemd.unit_set import ALIAS, NEEDS_A_PATH, SetUnit
 
@@ -160,7 +164,7 @@ class Files(FenceFiles):
                     remove(f"{self._saved}/{self._name}.settings")
             return True
         remove(f"{self._permit}.notify")
-        for suffix in ("set", "users", "settings", "holder"):
+        for suffix in ("set", "users", "storage", "settings", "holder"):
             with suppress(OSError):  # the file means nothing without an agent
                 os.unlink(f"{self._saved}/{self._name}.{suffix}")
         overwrite(self._permit, b"unelected\n")  # the guards stay until systemd is reloaded
@@ -278,6 +282,26 @@ class Files(FenceFiles):
         if text != text_of(path):
             self._replace(path, text, sync=False)
 
+    def storage_units(self, name: str | None = None) -> list[SetUnit]:
+        """Return the saved `Storage.guarded` of a set."""
+        text = text_of(f"{self._saved}/{name or self._name}.storage")
+        rows = [line.split(" ") for line in text.splitlines()]
+        return [SetUnit(row[0], HELPER, group=row[1]) for row in rows if len(row) == 2]
+
+    def save_storage(self, storage: Storage) -> None:
+        """Save the guarded units. Also withdraw other sets' guards from the shared units, because
+        the agents of those sets may be stopped, or of an earlier release."""
+        self._save_storage_units(self._name, storage.guarded)
+        for other in set(storage.shared.values()):
+            kept = [unit for unit in self.storage_units(other) if unit.name not in storage.shared]
+            self._save_storage_units(other, kept)
+
+    def _save_storage_units(self, name: str, units: Sequence[SetUnit]) -> None:
+        path = f"{self._saved}/{name}.storage"
+        text = "".join(f"{unit.name} {unit.group}\n" for unit in units)
+        if text != text_of(path):
+            self._replace(path, text, sync=True)
+
     def registered(self) -> set[str]:
         """Return the units whose agents are running."""
         return {each[:-6] for each in names_in(self._run) if each.endswith(".agent")}
@@ -318,6 +342,21 @@ class Files(FenceFiles):
         if any(each.startswith(unknown) or os.path.exists(each) for each in paths):
             return False
         return not any(os.path.realpath(each).startswith(unknown) for each in paths)
+
+    def lacks_device(self, path: str) -> bool:
+        """Return whether systemd would wait for a device. This does not open the device."""
+        path = path.replace("/sys/subsystem/net/devices/", "/sys/class/net/")
+        if not path.startswith(("/dev/", "/sys/class/", "/sys/devices/")):
+            return False  # The name is an alias that only systemd knows.
+        try:
+            status = os.stat(f"{self._top}{path}")
+        except OSError:
+            return True
+        kind = "b" if stat.S_ISBLK(status.st_mode) else "c"
+        number = f"{os.major(status.st_rdev)}:{os.minor(status.st_rdev)}"
+        # udev marks devices that exist but are unusable, such as an incomplete RAID array.
+        properties = text_of(f"{self._top}/run/udev/data/{kind}{number}").splitlines()
+        return "E:SYSTEMD_READY=0" in properties
 
     def disk(self, unit: str) -> tuple[str, str]:
         """Return the state of the copy behind raftd-disk@NAME (see raftd.workloads.disks), and a

@@ -12,7 +12,8 @@ from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
 from raftd.ha.local.set_files import SetFiles
 from raftd.ha.local.systemctl import CHANGING_S, Systemctl
-from raftd.ha.systemd.unit import Unit, ip_of
+from raftd.ha.systemd.storage import Storage, find_storage
+from raftd.ha.systemd.unit import Unit, full_name, ip_of, service_for
 from raftd.ha.systemd.unit_set import (
     Graph,
     SetUnit,
@@ -28,9 +29,9 @@ FULL_QUERY_S = 60.0
 """How often systemd is queried even if neither a file nor the list of units shows a change."""
 ESCAPE_SCAN_S = 2.0
 """How often the agent looks for processes that have left their control group."""
-HELPER_S = 2.0
+SHORT_LIVED_S = 2.0
 """A part that exits cleanly within this time after the start, while the elected service has
-processes of its own, is a helper. Its exit is not a failure of the set."""
+processes of its own, is short-lived. Its exit is not a failure of the set."""
 
 
 class Runner:
@@ -49,12 +50,18 @@ class Runner:
         self.external = ExternalWorkloads(name, host)
         self.units: dict[str, Unit] = {}
         """The state of each member as systemd last reported it. Empty until `refresh`."""
+        self.storage = Storage(files.storage_units())
+        self.helper_units: dict[str, Unit] = {}
+        """Like `units`, for the storage helpers."""
+        self._sharers: dict[str, str] = {}
+        """The invocation IDs of the units and agents that also need one of the storage helpers."""
         self.comparable: list[str] = []
         """The names of the set's units in a form that other hosts can compare with their own."""
         self.generation: int | None = None
         """`Files.generation` when the set was last discovered. None forces a new discovery."""
         self._guards: set[str] | None = None
-        """The units that need a start guard: the members, and other users of their mounts."""
+        """The units that need a start guard: the members, other users of their mounts, and
+        `Storage.guarded`."""
         self._scan_at = 0.0
         self._started: set[str] = set()
         """The template instances that were running on this host at the last `poll_changes`."""
@@ -68,8 +75,8 @@ class Runner:
         """The units that have been seen active since the last `start`."""
         self._was_ok: set[str] = set()
         """The units that have been seen in a state other than "failed" since the last `start`."""
-        self._helpers: set[str] = set()
-        """The parts that exited cleanly right after the start: see HELPER_S."""
+        self._short_lived: set[str] = set()
+        """The parts that exited cleanly right after the start: see SHORT_LIVED_S."""
         self._started_at = 0.0
         self.former: list[SetUnit] = []
         """The addresses and disks that have left the set, but remain members until they stop."""
@@ -83,12 +90,14 @@ class Runner:
 
     def poll_changes(self) -> bool:
         """Return whether the set must be rediscovered, because systemd was reloaded, has started an
-        instance of a template for parts, or has stopped a former member, or because a disk that
-        hung responds again."""
+        instance of a template for parts, or has stopped a former member or another user of a
+        storage helper, or because a disk that hung responds again."""
         started = {each for each in self._files.started() if "@" in each}
         new, self._started = started - self._started - self.units.keys(), started
         templates = {each for m in self.members for each in self._saved.hints.get(m.name, ())}
         if any(f"{each.partition('@')[0]}@.service" in templates for each in new):
+            self.generation = None
+        if any(self._files.invocation(name) != known for name, known in self._sharers.items()):
             self.generation = None
         has_left = any(self.units[each.name].has_ended for each in self.former)
         can_catch_up = self._saved.has_timed_out and not self._host.etc.is_busy
@@ -109,7 +118,8 @@ class Runner:
                 former = [m for m in former if members and (m.role == "mount" or files.permits())]
             members = members + former
             users = mount_users(graph, members)
-            if saved.save(wait, members, users):
+            storage = find_storage(graph, members, others, self.storage.guarded)
+            if saved.save(wait, members, users, storage):
                 break
             saved.read(wait, generation)
         self.comparable = comparable(graph, members)
@@ -118,15 +128,25 @@ class Runner:
             members = [*members, *verdict.shared_units]
         units = {name: graph[name] for name in (self._name, *(m.name for m in members))}
         self.members, self.other_locks = members, other_locks(members)
-        guards = names.union(users)
+        guards = names.union(users, (unit.name for unit in storage.guarded))
+        shares_more = bool(storage.shared.keys() - self.storage.shared.keys())
+        self._set_storage(storage, graph, others)
         self._set_units(units)
         self._host.forget(self.units)
         self.generation, self._query_at, self.former = generation, 0.0, former
-        if guards != self._guards and not saved.has_timed_out:
+        if (shares_more or guards != self._guards) and not saved.has_timed_out:
             self._guards = guards
-            if guards != files.guarded():
+            if shares_more or guards != files.guarded():  # see `Files.save_storage`
                 self.systemctl.run(wait, "daemon-reload")
         return verdict.tolerated(is_enabled=saved.is_enabled)
+
+    def _set_storage(self, storage: Storage, graph: Graph, others: Sets) -> None:
+        self.storage = storage
+        self.helper_units = {helper.name: graph[helper.name] for helper in storage.helpers}
+        self._sharers = {}
+        for user in storage.shared.values():
+            name = full_name(service_for(user)) if user in others else user
+            self._sharers[name] = self._files.invocation(name)
 
     def _still_running(self, members: list[SetUnit], graph: Graph, others: Sets) -> list[SetUnit]:
         """Return the addresses and replicated disks that were removed from the unit's file but
@@ -188,8 +208,9 @@ class Runner:
         return [n for n in needed if self.units[n].has_ended and n not in self._was_active]
 
     def remaining(self) -> list[str]:
-        """Return the members that have not stopped, or have left processes behind."""
-        return [each.name for each in self.members if self.is_remaining(each)]
+        """Return the members and storage helpers that have not stopped, or have left processes."""
+        units = [*self.members, *self.storage.helpers]
+        return [unit.name for unit in units if self.is_remaining(unit)]
 
     @property
     def is_unchanged(self) -> bool:
@@ -197,14 +218,15 @@ class Runner:
         return [self._files.invocation(each.name) for each in self.members] == self.invocations
 
     def was_started(self) -> bool:
-        """Return whether any member is running. This only reads files, so it is cheap to poll."""
+        """Return whether any member or storage helper is running. This only reads files."""
         if any(self._host.processes(m.group) for m in self.members if m.name.endswith(".slice")):
             return True
-        return any(self._files.invocation(each.name) for each in self.members)
+        units = [*self.members, *self.storage.helpers]
+        return any(self._files.invocation(unit.name) for unit in units)
 
     def start(self, wait: Wait) -> None:
         """Start the set. Active units are skipped, or their one-shot dependencies would rerun."""
-        self._was_active, self._was_ok, self._helpers = set(), set(), set()
+        self._was_active, self._was_ok, self._short_lived = set(), set(), set()
         if any(each.state_with_job for each in self.units.values()):
             self.update(wait)  # the guard may have skipped that job since
         self.external.prepare_start(self.units)
@@ -236,12 +258,12 @@ class Runner:
         force |= any(self.units[name].is_active for name in gone)
         if not force and invocations == self.invocations and self._host.now() < self._query_at:
             return False
-        before, is_early = self.units, self._host.now() < self._started_at + HELPER_S
+        before, is_early = self.units, self._host.now() < self._started_at + SHORT_LIVED_S
         self.update(wait)
         self._watch_daemons(gone)
         if is_early and self.has_processes(self._name, self.root.group):
             parts = [each.name for each in self.members if each.role == "part"]
-            self._helpers.update(name for name in parts if self.units[name].state == "inactive")
+            self._short_lived.update(name for name in parts if self.units[name].state == "inactive")
         self.invocations = invocations
         self.failed_jobs = tuple(each.name for each in self.members if self._is_failed_job(each))
         self._was_active.update(name for name, unit in self.units.items() if unit.is_active)
@@ -305,11 +327,15 @@ class Runner:
     def _must_run(self, member: SetUnit) -> bool:
         unit = self.units[member.name]
         may_end = unit.may_exit or unit.was_skipped or bool(unit.triggered_by)
-        may_end |= member.name in self._helpers
+        may_end |= member.name in self._short_lived
         return member.name == self._name or (member.starts and not may_end)
 
+    def state_of(self, name: str) -> Unit:
+        """Return the last known properties of a member or storage helper."""
+        return self.helper_units[name] if name in self.helper_units else self.units[name]
+
     def is_remaining(self, member: SetUnit) -> bool:
-        has_ended = self.units[member.name].has_ended
+        has_ended = self.state_of(member.name).has_ended
         return not has_ended or self.has_processes(member.name, member.group)
 
     def is_used_by_other(self, address: str) -> bool:
@@ -331,12 +357,15 @@ class Runner:
     def known_graph(self, wait: Wait) -> Graph:
         """Return a graph that asks systemd only about units outside the set."""
         graph = self.graph(wait)
-        graph.units.update(self.units)
+        graph.units.update(self.units | self.helper_units)
         return graph
 
     def update(self, wait: Wait) -> None:
         names = [each.name for each in self.members] or [self._name]
-        self._set_units(dict(zip(names, self.systemctl.show(names, wait), strict=True)))
+        helpers = [helper.name for helper in self.storage.helpers]
+        shown = self.systemctl.show([*names, *helpers], wait)
+        self.helper_units = dict(zip(helpers, shown[len(names) :], strict=True))
+        self._set_units(dict(zip(names, shown[: len(names)], strict=True)))
 
     def _set_units(self, units: dict[str, Unit]) -> None:
         self.units = units

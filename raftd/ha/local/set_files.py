@@ -11,6 +11,7 @@ from raftd.ha.base.background import IO_TIMEOUT_S
 from raftd.ha.base.wait import Wait
 from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
+from raftd.ha.systemd.storage import Storage
 from raftd.ha.systemd.unit_set import SetUnit
 
 
@@ -51,12 +52,15 @@ class SetFiles:
                 return
             wait()
 
-    def save(self, wait: Wait, members: list[SetUnit], users: dict[str, str]) -> bool:
+    def save(
+        self, wait: Wait, members: list[SetUnit], users: dict[str, str], storage: Storage
+    ) -> bool:
         """Return False if the set must be read and validated again: see `Files.save`."""
         files, others = self._files, self.others
 
         def write() -> bool:
             files.save_users(users)
+            files.save_storage(storage)
             return files.save(members, others)
 
         try:

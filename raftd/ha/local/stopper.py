@@ -10,7 +10,9 @@ from raftd.ha.local.host import Host
 from raftd.ha.local.runner import Runner
 from raftd.ha.local.stop_order import deadlocked
 from raftd.ha.local.systemctl import CHANGING_S
-from raftd.ha.systemd.unit import ADDRESS
+from raftd.ha.systemd.storage import in_stop_order
+from raftd.ha.systemd.storage_graph import is_device
+from raftd.ha.systemd.unit import ADDRESS, Unit
 from raftd.ha.systemd.unit_set import SetUnit, external_slices, inside, lock_names
 
 VERIFY_S = 2.0
@@ -26,9 +28,9 @@ class Stopper:
         self._verify_at = 0.0
 
     def stop(self, wait: Wait) -> list[str]:
-        """Make one attempt to stop the set, and return the members that are left.
+        """Make one attempt to stop the set, and return the units that are left.
 
-        Mounts are stopped last, when no process of the set uses them."""
+        Mounts are stopped when no process of the set uses them, and storage helpers after that."""
         runner = self._runner
         self._stop([each for each in runner.members if each.role != "mount"], wait)
         if runner.poll_changes() or any(map(self._may_change_the_set, runner.members)):
@@ -36,7 +38,33 @@ class Stopper:
         rest = [each for each in runner.members if runner.is_remaining(each)]
         if all(each.role == "mount" for each in rest):
             self._stop(rest, wait)
-        return [m.name for m in runner.members if runner.is_remaining(m) or not self._confirm(m)]
+        if left := self._left_of(runner.members):
+            return left
+        self._stop_helpers(wait)
+        return self._left_of(runner.storage.helpers)
+
+    def _left_of(self, units: Sequence[SetUnit]) -> list[str]:
+        is_remaining = self._runner.is_remaining
+        return [unit.name for unit in units if is_remaining(unit) or not self._confirm(unit)]
+
+    def _stop_helpers(self, wait: Wait) -> None:
+        runner = self._runner
+        if not runner.fences and self._has_helper_with_other_user():
+            runner.refresh(wait)
+        for helper in in_stop_order(runner.storage.helpers, runner.helper_units):
+            if runner.is_remaining(helper):
+                self._stop([helper], wait)
+                if runner.helper_units[helper.name].state == "failed":
+                    self._host.log(f"<4>the storage helper {helper.name} did not stop cleanly")
+        if runner.storage.guarded or runner.storage.devices:
+            runner.generation = None  # An unmount can change the dependencies of the mount.
+
+    def _has_helper_with_other_user(self) -> bool:
+        """Return whether the stop of a storage helper might stop a unit outside the set."""
+        runner = self._runner
+        running = [unit for unit in runner.helper_units.values() if unit.is_active]
+        users = {name for unit in running for name in unit.pulled_by if not is_device(name)}
+        return bool(users - runner.units.keys() - runner.helper_units.keys())
 
     def unused_locks(self, locks: set[str], wait: Wait) -> set[str]:
         """Return those locks of former members of whose units nothing is left on this host."""
@@ -80,20 +108,21 @@ class Stopper:
             nonlocal poll_at, knows_processes
             wait()
             if self._host.now() >= poll_at and (self._host.must_exit or not knows_processes):
-                self._unblock(wait)
+                self._unblock(members, wait)
                 poll_at, knows_processes = self._host.now() + CHANGING_S, True
 
         runner.systemctl.run(poll_meanwhile, "stop", "--", *(each.name for each in members))
         runner.update(wait)
         self._kill_leftovers(members)
 
-    def _unblock(self, wait: Wait) -> None:
+    def _unblock(self, stopping: Sequence[SetUnit], wait: Wait) -> None:
         """Stop the units whose stop jobs are deadlocked with the agent's. That can happen only
         while the agent itself is being stopped."""
         runner = self._runner
         runner.update(wait)
         graph = runner.known_graph(wait)
-        if names := deadlocked(graph, runner.units):
+        helpers = [unit.name for unit in stopping if unit.name in runner.helper_units]
+        if names := deadlocked(graph, helpers or runner.units):
             self._kill_leftovers(runner.members)
             words = ("stop", "--no-block", "--job-mode=ignore-dependencies", "--", *names)
             runner.systemctl.run(wait, *words)
@@ -101,7 +130,8 @@ class Stopper:
     def _kill_leftovers(self, members: Sequence[SetUnit]) -> None:
         runner = self._runner
         for each in members:
-            if runner.units[each.name].has_ended and runner.has_processes(each.name, each.group):
+            has_ended = runner.state_of(each.name).has_ended
+            if has_ended and runner.has_processes(each.name, each.group):
                 self._host.report_status(f"killing leftover processes of {each.name}")
                 self._host.kill(each.name, each.group)
 
@@ -139,9 +169,24 @@ class Stopper:
         for each in runner.members:
             if each.name.startswith(ADDRESS):
                 self._host.remove_address(each.name, each.group)
+        self._kill_helpers()
         for name, _, _, group in kept:
             if name in spared:
                 own = self._own.get(name, [] if spared[name] else None)
                 self._host.kill_except_stop_commands(
                     name, group, own, timeout_s, was_empty=spared[name]
                 )
+
+    def _kill_helpers(self) -> None:
+        """Kill the storage helpers that may be writing, such as an unfinished file system check.
+
+        A one-shot helper that has completed its start runs only its stop command, which closes a
+        volume. A daemon survives until the unmount, which may need it."""
+        runner = self._runner
+        mounts = [unit for name, unit in runner.units.items() if name.endswith(".mount")]
+        is_mounted = any(not mount.has_ended for mount in mounts)
+        for helper in runner.storage.helpers:
+            unit = runner.helper_units.get(helper.name, Unit())
+            is_spared = unit.has_completed_start and (unit.is_oneshot or is_mounted)
+            if not is_spared:
+                self._host.kill(helper.name, unit.group or helper.group)

@@ -23,6 +23,7 @@ from raftd.ha.provision.own_files import OwnFiles
 from raftd.ha.provision.plan import Plan, agent_unit
 from raftd.ha.systemd.local_data import directories
 from raftd.ha.systemd.processes import Groups
+from raftd.ha.systemd.storage import find_storage
 from raftd.ha.systemd.unit import ip_of, query
 from raftd.ha.systemd.unit_set import Graph, lock_names, mount_users
 from raftd.workloads import agents
@@ -95,6 +96,8 @@ def _save_set(plan: Plan, graph: Graph, without: Sequence[str] = ()) -> None:
             if files.save([*plan.members, *former], files.other_sets()):
                 break
         files.save_users(mount_users(graph, plan.members))
+        storage = find_storage(graph, plan.members, files.other_sets(), files.storage_units())
+        files.save_storage(storage)
         if not files.is_registered() and not files.permits():
             # An agent that was disabled has left the guard open.
             OwnFiles(plan.unit).pending.with_name(plan.unit).unlink(missing_ok=True)

@@ -20,7 +20,8 @@ from raftd.ha.local.files import Files
 from raftd.ha.provision.adding import polls, stop, systemctl
 from raftd.ha.provision.own_files import OwnFiles
 from raftd.ha.provision.plan import agent_unit
-from raftd.ha.systemd.unit import TRIGGERS, ip_of
+from raftd.ha.systemd.storage import find_storage, in_stop_order
+from raftd.ha.systemd.unit import TRIGGERS, ip_of, query
 from raftd.ha.systemd.unit_set import Graph, discover
 from raftd.workloads.keys import HOLDS, MOVES
 from raftd.workloads.status import Status
@@ -147,6 +148,7 @@ class Removal:
             stop(agents)
             if name in self._files.elected():  # an agent that was not running has stopped nothing
                 stop([each.name for each in self._files.members() if each.name in self._members])
+                self._stop_storage_helpers()
             for path in set(self.deletes) - {own.settings}:
                 own.delete(path)
             systemctl("daemon-reload")
@@ -162,6 +164,14 @@ class Removal:
                 systemctl("reset-failed", "--", agent, *filter(ip_of, self._members))
             if self.is_member:
                 self._forget_if_last()
+
+    def _stop_storage_helpers(self) -> None:
+        files = self._files
+        graph = Graph(query, {})
+        stopped = [member for member in files.members() if member.name in self._members]
+        storage = find_storage(graph, stopped, files.other_sets(), files.storage_units())
+        for helper in in_stop_order(storage.helpers, graph.units):
+            stop([helper.name])
 
     def _hand_over(self) -> None:
         """Move the addresses while this host can still take them back. A drained or ineligible

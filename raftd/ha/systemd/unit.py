@@ -24,7 +24,7 @@ _NAMES = (
     *("ControlGroup", "Slice", "Type", "RemainAfterExit", "FragmentPath", "Triggers"),
     *("TriggeredBy", "ConditionResult", "ConditionTimestamp", "Before", "MainPID", "ControlPID"),
     *("ActiveEnterTimestampMonotonic", "DropInPaths", *_PULLS, *_PULLED_BY, *_STOPS_WITH, *_STOPS),
-    *("After", "DefaultDependencies"),
+    *("After", "DefaultDependencies", "What", "InactiveExitTimestampMonotonic"),
 )
 
 
@@ -75,6 +75,10 @@ class Unit(NamedTuple):
     after: tuple[str, ...] = ()
     is_early: bool = False
     """DefaultDependencies=no: the unit is designed to start before file systems are mounted."""
+    what: str = ""
+    """The source of a mount. While the mount is active, this is the kernel's name for it."""
+    began_s: float = 0.0
+    """When the unit's last start began, on the monotonic clock."""
 
     @property
     def is_active(self) -> bool:
@@ -84,6 +88,14 @@ class Unit(NamedTuple):
     def has_ended(self) -> bool:
         """Whether the unit is inactive or failed, and systemd is not about to restart it."""
         return self.state in {"inactive", "failed"}
+
+    @property
+    def has_completed_start(self) -> bool:
+        """Whether the unit is active, or is stopping after it has been active."""
+        state = self.state_with_job or self.state
+        if state == "deactivating":
+            return self.since_s >= self.began_s
+        return self._replace(state=state).is_active
 
     def how_stopped(self, *, was_active: bool) -> str:
         if self.result not in {"", "success"}:
@@ -203,6 +215,8 @@ def _unit(block: str) -> Unit:
         drop_ins=names("DropInPaths"),
         after=names("After"),
         is_early=found["DefaultDependencies"] == "no",
+        what=found["What"],
+        began_s=int(found["InactiveExitTimestampMonotonic"] or 0) / 1e6,
     )
 
 

@@ -8,7 +8,8 @@
     mount      a mount that a member needs, and no other running, enabled or elected unit needs.
                The mount of a replicated disk always belongs to the set, with its raftd-disk@
 
-Other dependencies are not in the set. They may run on every host.
+Other dependencies are not in the set. They may run on every host, except for the storage helpers
+that storage.py finds.
 """
 
 from __future__ import annotations
@@ -75,13 +76,19 @@ class Graph:
         is_unknown = unit.load == "not-found" and unit.has_ended
         return min(self.hints.get(f"{ALIAS}{name}", ()), default=name) if is_unknown else unit.id
 
-    def starts_at_boot(self, name: str, without: Collection[str] = ()) -> bool:
-        """Return whether the unit starts at boot, other than through the units in `without`."""
+    def starts_at_boot(
+        self, name: str, without: Collection[str] = (), *, counts_triggers: bool = True
+    ) -> bool:
+        """Return whether the unit starts at boot, other than through the units in `without`.
+        With `counts_triggers`, an enabled timer, socket or path that starts it later counts too."""
         seen, found = {name, *without}, {name}
         while found and not found & _BOOT:
             self.load(found)
             units = [self[each] for each in found]
-            found = {each for unit in units for each in unit.pulled_by + unit.triggered_by} - seen
+            triggers = {trigger for unit in units for trigger in unit.triggered_by}
+            if not counts_triggers:
+                triggers = {trigger for trigger in triggers if not trigger.endswith(TRIGGERS)}
+            found = triggers.union(*(unit.pulled_by for unit in units)) - seen
             seen |= found
         return bool(found)
 
@@ -195,13 +202,18 @@ def needed_mounts(graph: Graph, members: Collection[str]) -> set[str]:
         graph.load(near)
         # Without a file, systemd could not mount it again.
         found = {each for each in near if graph[each].path and graph[each].load == "loaded"}
-        found = {
-            each
-            for each in found
-            if is_replicated(graph[each]) or not graph.starts_at_boot(each, members)
-        }
+        found = {name for name in found if not _belongs_to_host(graph, name, members)}
         mounts |= found
     return mounts
+
+
+def _belongs_to_host(graph: Graph, mount: str, members: Collection[str]) -> bool:
+    unit = graph[mount]
+    if is_replicated(unit):
+        return False
+    # The timer of a backup may use NFS on every host, but must not mount the holder's disk.
+    is_on_disk = any(name.startswith(("dev-", "systemd-fsck@")) for name in unit.requires)
+    return graph.starts_at_boot(mount, members, counts_triggers=not is_on_disk)
 
 
 def _mounts(

@@ -295,6 +295,9 @@ class FakeFiles(Files):
     def save_users(self, users):
         use_disk(self._machine)
 
+    def save_storage(self, storage):
+        use_disk(self._machine)
+
     def save_lease(self, saved_lease, *, permits):
         dawdle(self._machine)
         self._memory, self._permits = saved_lease, permits

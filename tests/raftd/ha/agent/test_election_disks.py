@@ -64,3 +64,18 @@ def test_drbd_without_raftd_is_reported(three, monkeypatch):
     world = three()
     world.run(3)
     assert "does not manage" in findings(world)["replica-setup"].cause
+
+
+def test_a_standby_is_not_eligible_while_it_lacks_a_device(three, monkeypatch):
+    lacking = set()
+    require(monkeypatch, "dev-sdz9.device")
+    monkeypatch.setattr(FakeFiles, "lacks_device", lambda files, _: files._machine.name in lacking)
+    world = three()
+    lacking.add("node2")
+    world.run(6)
+    assert status(world, "node2") is Status.CANNOT_START
+    assert "the device /dev/sdz9 is missing" in findings(world)["standby-broken"].cause
+    lacking.clear()
+    world.run(6)
+    assert status(world, "node2") is Status.WAITS
+    assert "standby-broken" not in findings(world)

@@ -6,9 +6,12 @@ from pathlib import Path
 
 from raftd.ha.base.margins import Margins
 from raftd.ha.local.files import Files, SavedLease
+from raftd.ha.systemd.storage import HELPER, Storage
+from raftd.ha.systemd.unit_set import SetUnit
 from tests.support.paths import REPOSITORY
 
 UNITS = ("app.service", "data.mount")
+FSCK = r"systemd-fsck@dev-disk-by\x2dlabel-data.service"
 
 
 def test_each_unit_of_a_set_can_start_only_while_the_agent_permits_it(tmp_path):
@@ -16,6 +19,8 @@ def test_each_unit_of_a_set_can_start_only_while_the_agent_permits_it(tmp_path):
         (tmp_path / directory).mkdir(parents=True)
     (tmp_path / "run/raftd-elect/app.service.agent").touch()
     (tmp_path / "etc/raftd/elected/app.service.set").write_text("\n".join(UNITS) + "\n")
+    files = Files(UNITS[0], str(tmp_path))
+    files.save_storage(Storage([SetUnit(FSCK, HELPER, group="/fsck")]))
     generator = tmp_path / "raftd-elect-generator"
     source = (REPOSITORY / "packaging" / generator.name).read_text()
     generator.write_text(re.sub(r"/(etc|run)/", r"\1/", source))
@@ -28,7 +33,6 @@ def test_each_unit_of_a_set_can_start_only_while_the_agent_permits_it(tmp_path):
         conditions = re.findall(r"(?m)^ConditionFileNotEmpty=(.+)", drop_ins)
         return all((tmp_path / each).read_bytes() for each in conditions)
 
-    files = Files(UNITS[0], str(tmp_path))
     for permits in (True, False):
         files.save_lease(SavedLease(7, 99.5, Margins()), permits=permits)
-        assert [can_start(unit) for unit in UNITS] == [permits, permits]
+        assert [can_start(unit) for unit in (*UNITS, FSCK)] == [permits] * 3

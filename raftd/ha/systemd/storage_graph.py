@@ -1,0 +1,125 @@
+"""`StorageGraph`: follows dependencies from a set's mounts to the units that provide them.
+
+systemd starts the dependencies of a unit even if the guard skips the unit itself. These are
+typical for an encrypted file system:
+
+    srv-data.mount -> systemd-fsck@dev-mapper-data.service
+                   -> dev-mapper-data.device -> systemd-cryptsetup@data.service -> dev-sdb.device
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable
+
+from raftd.ha.systemd.unit import Unit, unescaped
+from raftd.ha.systemd.unit_set import Graph
+
+MAPPERS = ("systemd-cryptsetup@", "systemd-integritysetup@", "systemd-veritysetup@")
+"""Each instance creates the device /dev/mapper/INSTANCE."""
+FILE_SYSTEM_TOOLS = (
+    *("systemd-fsck@", "systemd-makefs@", "systemd-growfs@", "systemd-pcrfs@"),
+    *("systemd-validatefs@", "systemd-quotacheck", "quotaon"),
+)
+"""These services work on a device that already exists."""
+_HOST_SERVICES = (
+    *("multipathd.", "iscsid.", "iscsi.", "open-iscsi.", "nvmf-autoconnect.", "lvm2-monitor."),
+    *("blk-availability.", "systemd-udev", "modprobe@", "drbd.", "drbd@"),
+    *("networking.", "ifup@", "wg-quick@", "openvpn"),
+)
+"""A standby needs these connections and drivers too, even if they are not enabled."""
+_BLOCKDEV = "blockdev@"
+_NETWORK = ("network.target", "network-pre.target", "network-online.target")
+_UNRELATED = ("raftd-", "raftd@", "raftd.", "dev-drbd", _BLOCKDEV, *_NETWORK)
+"""The replica daemon manages and reports the devices of replicated disks."""
+_PACKAGED = ("/lib/", "/usr/lib/")
+
+
+def reachable(names: Iterable[str], neighbors: Callable[[str], Iterable[str]]) -> set[str]:
+    """Return `names` and all units to which repeated calls of `neighbors` lead."""
+    seen = set(names)
+    pending = sorted(seen)
+    while pending:
+        new = set(neighbors(pending.pop())) - seen
+        seen |= new
+        pending += sorted(new)
+    return seen
+
+
+def is_device(name: str) -> bool:
+    return name.endswith(".device")
+
+
+class StorageGraph:
+    """`elected` has the members of all sets on this host."""
+
+    def __init__(self, graph: Graph, elected: Collection[str]) -> None:
+        self.units = graph
+        self._elected = elected
+
+    def providers(self, names: Iterable[str]) -> set[str]:
+        """Return `names`, and the devices, services and targets that they pull in on demand.
+        The search does not continue through further mounts or through the host's services."""
+        return reachable(names, self._direct_providers)
+
+    def _direct_providers(self, name: str) -> list[str]:
+        if name.startswith(_UNRELATED) or self.serves_host(name):
+            return []
+        unit = self.units[name]
+        pulled = _as_configured(unit, unit.pulls)
+        providers = [other for other in sorted(pulled) if self.may_provide(other)]
+        self.units.load(providers)
+        if is_device(name):
+            providers = [other for other in providers if not self._is_udev_hook(unit, other)]
+        return providers
+
+    def may_provide(self, name: str) -> bool:
+        """Return whether the unit is a device, or a service or target that the boot omits."""
+        if name.startswith(_UNRELATED):
+            return False
+        if is_device(name):
+            return True
+        if not name.endswith((".service", ".target")):
+            return False
+        return name in self._elected or not self.starts_at_boot(name)
+
+    def _is_udev_hook(self, device: Unit, name: str) -> bool:
+        """Return whether a package starts the unit when the device appears, as mdadm does."""
+        if name in device.requires or name.startswith(MAPPERS + FILE_SYSTEM_TOOLS):
+            return False
+        return self.units[name].path.startswith(_PACKAGED)
+
+    def starts_at_boot(self, name: str) -> bool:
+        return self.units.starts_at_boot(name, self._elected)
+
+    def serves_host(self, name: str) -> bool:
+        """Return whether the unit works for the whole host, whichever unit has started it."""
+        if name in self._elected:
+            return False
+        unit = self.units[name]
+        if name.startswith(_HOST_SERVICES) or any(user in _NETWORK for user in unit.pulled_by):
+            return True
+        is_daemon = name.endswith(".service") and not unit.is_oneshot
+        return is_daemon and "@" not in name and unit.path.startswith(_PACKAGED)
+
+    def requirements(self, name: str) -> set[str]:
+        unit = self.units[name]
+        return _as_configured(unit, unit.requires)
+
+    def is_before(self, first: str, second: str) -> bool:
+        """systemd forgets idle units, so only the unit that declares an ordering may show it."""
+        return second in self.units[first].before or first in self.units[second].after
+
+
+def _as_configured(unit: Unit, dependencies: Iterable[str]) -> set[str]:
+    """Return a unit's dependencies as they are while it is stopped.
+
+    An active mount depends on the kernel's name for its device, which can have other dependencies
+    than the name in fstab. That name survives in the mount's After=blockdev@DEVICE.target."""
+    names = set(dependencies)
+    mounted = {name for name in names if is_device(name) and f"/{unescaped(name)}" == unit.what}
+    if not (mounted and unit.is_active):
+        return names
+    targets = [name for name in unit.after if name.startswith(_BLOCKDEV)]
+    devices = {name.removeprefix(_BLOCKDEV).removesuffix(".target") + ".device" for name in targets}
+    configured = devices - mounted
+    return (names - mounted) | configured if configured else names
