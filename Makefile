@@ -19,7 +19,7 @@ PIP_COMPILE = $(BIN)/pip-compile --quiet $(UPGRADE) --generate-hashes --allow-un
 .PHONY: help demo check fix test test-short clean \
 	test-long test-all test-mutations test-explore test-stalls test-upgrade test-clients test-model \
 	test-power simulate test-system test-system-all test-chaos test-damage test-fence test-disks \
-	test-arm64 bench bench-growth bench-stress bench-failover bench-pacemaker \
+	test-shared-disk test-arm64 bench bench-growth bench-stress bench-failover bench-pacemaker \
 	docs picture deb release release-check lock
 .DELETE_ON_ERROR:
 
@@ -56,6 +56,7 @@ Tests on booted hosts (as root):
   test-fence       Test fencing with watchdogs in QEMU. FENCE_MINUTES=
   test-disks       Test replicated disks with DRBD in QEMU.
                    SEED= MINUTES= SUITE=trixie ONLY= FAULTS=
+  test-shared-disk Test a shared disk with LUKS and LVM in QEMU. SUITE=trixie
   test-arm64       Build and try the package in an emulated arm64 guest.
                    REUSE=1 skips the build.
 
@@ -235,6 +236,10 @@ test-disks: deb $(VENV)/dev.stamp
 	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.disks $(ONLY) \
 		$(call option,SUITE,suite) $(call option,FAULTS,faults) $(call option,SEED,seed) \
 		$(call option,MINUTES,minutes)
+
+test-shared-disk: deb $(VENV)/dev.stamp
+	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.shared_disk \
+		$(call option,SUITE,suite)
 
 test-arm64: $(VENV)/dev.stamp
 	$(BIN)/python -m tests.hosts.arm64 $(if $(REUSE),--reuse)

@@ -5,7 +5,6 @@ again. A run can therefore be interrupted and resumed. Scenarios that are named 
 """
 
 import argparse
-import ctypes
 import hashlib
 import os
 import shutil
@@ -18,13 +17,12 @@ from pathlib import Path
 
 from tests.compatibility.upgrade.history import FIFTH
 from tests.hosts.disks import guest, hardware, missing_disk, nfs, upgrade  # noqa: F401 - scenarios
-from tests.hosts.disks.lab import Lab, note
+from tests.hosts.disks.lab import Lab, enter_own_network, note
 from tests.hosts.disks.random_faults import BATCH, run_batch
 from tests.hosts.disks.scenarios import SCENARIOS
 from tests.hosts.package import debian, earlier
 
 RESULTS = Path("build/disks")
-_CLONE_NEWNET = 0x40000000
 
 
 def run_scenario(lab, name):
@@ -85,9 +83,9 @@ def main():
 
 def run(suite, package, installed, left, passed, end):
     """Run steps in a new lab until the time `end`, and record each one in the file `passed`."""
-    assert ctypes.CDLL(None).unshare(_CLONE_NEWNET) == 0
+    enter_own_network()
     with tempfile.TemporaryDirectory(prefix="raftd-disks-", dir="/var/tmp") as directory:
-        guest.build(suite, package, Path(directory), installed)
+        guest.build(guest.system(suite), package, Path(directory), installed)
         with closing(Lab(Path(directory), suite)) as lab:
             try:
                 if installed:

@@ -49,7 +49,7 @@ END
 printf '%s\n' '[Unit]' DefaultDependencies=no '[Install]' WantedBy=sysinit.target '[Service]' \
     'ExecStart=busybox nc -ll -p 23 -e /bin/sh' >"$1/etc/systemd/system/shell.service"
 systemctl -q --root="$1" enable shell
-systemctl -q --root="$1" disable nfs-server
+[ ! -e "$1/etc/exports" ] || systemctl -q --root="$1" disable nfs-server
 systemctl -q --root="$1" mask systemd-logind getty.target modprobe@.service e2scrub_reap
 cp "$2" "$1/root/raftd.deb"
 (cd "$1"; rm -rf etc/hostname var/cache/apt etc/systemd/system/timers.target.wants \
@@ -68,9 +68,9 @@ def system(suite):
     return debian.system(suite, *_PACKAGES)
 
 
-def build(suite, package, directory, installed=None):
+def build(base, package, directory, installed=None):
     """The image has `package` as /root/raftd.deb. Another package may be `installed`."""
-    with debian.installed(system(suite), installed or package) as tree:
+    with debian.installed(base, installed or package) as tree:
         words = ["sh", "-ec", _BUILD, "sh", tree, package, " ".join(NETWORKS.values())]
         subprocess.run(words, cwd=directory, check=True)
 
@@ -118,16 +118,7 @@ class Guest:
             " -drive file=root.img,format=raw,if=virtio,cache=unsafe -device virtio-scsi-pci"
             " -qmp unix:qmp,server=on,wait=off"
         )
-        for name in drives:
-            for suffix in ("sock", "pid", "pause"):
-                (here / f"{name}.{suffix}").unlink(missing_ok=True)
-            server = f"nbdkit -f -U {name}.sock -P {name}.pid --filter=pause --filter=cache"
-            server += f" file {name}.img cache=writeback pause-control={name}.pause"
-            self._processes.append(spawn(here, "nbdkit.log", *server.split()))
-            wait_until((here / f"{name}.pid").exists, "nbdkit listens")
-            options += f" -blockdev nbd,node-name={name}0,server.type=unix,server.path={name}.sock"
-            options += f" -blockdev raw,node-name={name},file={name}0"
-            options += f" -device scsi-hd,drive={name},device_id={name}"
+        options += self._attach(drives)
         for index, name in enumerate(NETWORKS):
             options += f" -netdev tap,id={name},ifname={name}{number},script=no,downscript=no"
             options += f" -device virtio-net-pci,netdev={name},mac=02:00:00:00:0{index}:0{number}"
@@ -138,6 +129,22 @@ class Guest:
             kernel += f" tsc_early_khz={float(found[1]) * 500:.0f}"
         qemu = ("qemu-system-x86_64", *options.split(), "-append", kernel)
         self._processes.insert(0, spawn(here, "console.log", *qemu))
+
+    def _attach(self, drives):
+        """Start the servers of the data disks, and return QEMU's options for them."""
+        here = self._directory
+        options = ""
+        for name in drives:
+            for suffix in ("sock", "pid", "pause"):
+                (here / f"{name}.{suffix}").unlink(missing_ok=True)
+            server = f"nbdkit -f -U {name}.sock -P {name}.pid --filter=pause --filter=cache"
+            server += f" file {name}.img cache=writeback pause-control={name}.pause"
+            self._processes.append(spawn(here, "nbdkit.log", *server.split()))
+            wait_until((here / f"{name}.pid").exists, "nbdkit listens")
+            options += f" -blockdev nbd,node-name={name}0,server.type=unix,server.path={name}.sock"
+            options += f" -blockdev raw,node-name={name},file={name}0"
+            options += f" -device scsi-hd,drive={name},device_id={name}"
+        return options
 
     def await_boot(self):
         script = "systemctl is-system-running --wait | grep -E 'running|degraded' || ! sleep 1"
@@ -191,11 +198,18 @@ class Guest:
         main = {"driver": "raw", "node-name": "main", "file": "bad" if sector else "main0"}
         reopen, delete = ("reopen", {"options": [main]}), ("del", {"node-name": "bad"})
         steps = [("add", bad), reopen] if sector else [reopen, delete]
+        for name, arguments in steps:
+            self.ask_qemu(f"blockdev-{name}", arguments)
+
+    def ask_qemu(self, command, arguments=None):
+        """Return the result of a QMP command."""
         with self._connect("qmp") as monitor, monitor.makefile() as lines:
-            replies = (each for each in map(json.loads, lines) if {"return", "error"} & {*each})
-            for name, values in ("qmp_capabilities", {}), *((f"blockdev-{n}", v) for n, v in steps):
+            replies = (line for line in map(json.loads, lines) if {"return", "error"} & {*line})
+            for name, values in ("qmp_capabilities", {}), (command, arguments or {}):
                 monitor.sendall(json.dumps({"execute": name, "arguments": values}).encode())
-                assert (reply := next(replies)) == {"return": {}}, reply
+                reply = next(replies)
+                assert "return" in reply, reply
+        return reply["return"]
 
     def _connect(self, name):
         connection = socket.socket(socket.AF_UNIX)

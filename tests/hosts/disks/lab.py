@@ -5,6 +5,7 @@ the line to the observer over a network that never fails. It overwrites allocate
 database does, because DRBD does not wait for the peer's cache in that case.
 """
 
+import ctypes
 import itertools
 import json
 import socket
@@ -23,6 +24,7 @@ from tests.support.waiting import wait_until
 BIN = Path(sys.executable).parent
 ADD = f"raftctl --timeout 20 disks add log {MAIN} /srv/log"
 _OF_EMULATION = ("elections-frequent", "clock-wrong", "disk-slow", "disk-low", "leader-degraded")
+_CLONE_NEWNET = 0x40000000
 _WRITER = """
 import itertools, os, socket, sys, time
 file = os.open(sys.argv[1], os.O_RDWR)
@@ -52,8 +54,14 @@ def until(condition, what, patience=240):
     return wait_until(lambda: condition() or time.sleep(1.5), what, patience)
 
 
+def enter_own_network():
+    assert ctypes.CDLL(None).unshare(_CLONE_NEWNET) == 0
+
+
 class Lab:
     """The process must be in a network namespace of its own."""
+
+    guest_type = Guest
 
     def __init__(self, directory, suite):
         self.directory, self.suite = directory, suite
@@ -62,7 +70,7 @@ class Lab:
         ip("link set lo up")
         ip("address add 192.0.2.3/24 dev raft")
         ip("address add 203.0.113.100/24 dev control")
-        self.guests = [Guest(number, directory) for number in (1, 2)]
+        self.guests = [self.guest_type(number, directory) for number in (1, 2)]
         self.ignored = {*_OF_EMULATION}
         self.acknowledged = []
         """The arrival time and the line of each acknowledged write."""
@@ -202,7 +210,7 @@ class Lab:
         assert not lost, f"acknowledged writes are lost: {lost[:10]}"
 
     def save_logs(self, directory):
-        script = "cat /proc/drbd; systemctl list-jobs; journalctl -o short-precise -n 3000"
+        script = "cat /proc/drbd || true; systemctl list-jobs; journalctl -o short-precise -n 3000"
         for each in self.guests:
             (directory / f"{self.suite}-{each.name}.log").write_text(each.attempt(script, 60)[1])
         note(self.ctl("doctor", None), self.ctl("disks", None), f"The journals are in {directory}")
