@@ -55,8 +55,12 @@ units forget none
 DISKS = """
 units reset-failed app; units reset-failed app none; units reset-failed none; disks
 """
-"""`restart`, `units add`, `units remove` and the commands that change a disk need root. The tests
-on booted hosts run them."""
+"""`restart`, `units add`, `units set`, `units remove` and the commands that change a disk need
+root. The tests on booted hosts run them."""
+MUTES = """
+mute job-failed ended --for 1h; mute disk-low; mute; mute no-tolerance; unmute disk-low node1
+"""
+UNMUTES = "unmute disk-low; unmute job-failed ended"
 DISK = {
     "id": "1",
     "secret": "s",
@@ -67,7 +71,7 @@ DISK = {
 }
 PASSWORDS = """
 clients add login --password --write a/; clients add login --password --common-name; clients list
-clients add login --no-password; clients remove login
+clients add login --password --if-changed; clients add login --no-password; clients remove login
 """
 LAST = "members add node2 {other} --learner; members remove node2; drain"
 VARYING = {"warnings", "problem", "leftovers", "event_loop_p99_ms", "commit_p99_ms", "fsync_p99_ms"}
@@ -161,6 +165,9 @@ def hosts():
         client.put("raftd/replicas/shop/node1", '{"device": "/dev/vg0/shop", "size_bytes": 512}')
         run(DISKS)
         report_metrics()
+        run(MUTES)
+        report_metrics()
+        run(UNMUTES)
 
 
 def address(stack):

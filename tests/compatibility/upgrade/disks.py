@@ -1,14 +1,15 @@
-"""Has 0.4.0 or 0.5.0 store a replicated disk with its own code, but without DRBD.
+"""Has 0.4.0 or later store a replicated disk with its own code, but without DRBD.
 
-The copy on node1 is the only current one, and is resynchronizing the copy on node2. With 0.5.0,
+The copy on node1 is the only current one, and is resynchronizing the copy on node2. Since 0.5.0,
 the disk also has a stable device name, a bad block and a service that uses it.
 """
 
-from tests.compatibility.upgrade.releases import FIFTH, SIXTH, run_python
+from tests.compatibility.upgrade.releases import FIFTH, SEVENTH, SIXTH, run_python
 
 _PREPARE = {
     FIFTH: "from raftctl.disk import copy, store; clock = ()",
     SIXTH: "from raftd.ha.disk import copy, store; clock = (copy.Clock(),)",
+    SEVENTH: "from raftd.ha.disk import copy, store; clock = (copy.Clock(),)",
 }
 _ADD = """
 import sys

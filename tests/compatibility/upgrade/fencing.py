@@ -15,9 +15,22 @@ import subprocess
 import time
 from contextlib import ExitStack, suppress
 
-from tests.compatibility.upgrade.releases import CURRENT, FIFTH, FOURTH, SIXTH, python, run_python
+from tests.compatibility.upgrade.releases import (
+    CURRENT,
+    FIFTH,
+    FOURTH,
+    SEVENTH,
+    SIXTH,
+    python,
+    run_python,
+)
 from tests.support.waiting import wait_until
 
+_IMPORTS_SINCE_0_5 = """
+from raftd.ha.fence.device import Device
+from raftd.ha.fence.files import WatchdogFiles
+from raftd.ha.fence.feeder import TURN_S, WatchdogFeeder
+"""
 _IMPORTS = {
     FOURTH: """
 from raftctl.fence.device import Device
@@ -29,16 +42,9 @@ from raftctl.fence.device import Device
 from raftctl.fence.files import WatchdogFiles
 from raftctl.fence.keeper import TURN_S, WatchdogFeeder
 """,
-    SIXTH: """
-from raftd.ha.fence.device import Device
-from raftd.ha.fence.files import WatchdogFiles
-from raftd.ha.fence.feeder import TURN_S, WatchdogFeeder
-""",
-    CURRENT: """
-from raftd.ha.fence.device import Device
-from raftd.ha.fence.files import WatchdogFiles
-from raftd.ha.fence.feeder import TURN_S, WatchdogFeeder
-""",
+    SIXTH: _IMPORTS_SINCE_0_5,
+    SEVENTH: _IMPORTS_SINCE_0_5,
+    CURRENT: _IMPORTS_SINCE_0_5,
 }
 _DAEMON = """
 import time

@@ -9,6 +9,8 @@ import tempfile
 from functools import cache
 from pathlib import Path
 
+import pytest
+
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.state_machine import features
 from tests.compatibility.upgrade import history
@@ -32,6 +34,11 @@ INTERRUPTED = (ExitCode.NO_QUORUM, ExitCode.OUTCOME_UNKNOWN)
 """The exit statuses of a raftctl command that an election has interrupted."""
 NOT_NOW = (*INTERRUPTED, ExitCode.FAILED, ExitCode.REFUSED)
 """Those of a command that also needs other members to respond in time, such as a transfer."""
+
+
+def marked_long(*releases):
+    """Return a test parameter with the mark `long` for each release."""
+    return [pytest.param(release, marks=pytest.mark.long) for release in releases]
 
 
 @cache

@@ -12,7 +12,7 @@ import time
 import tomllib
 from base64 import b64decode, b64encode
 
-from tests.compatibility.upgrade import disks, health, passwords, site
+from tests.compatibility.upgrade import disks, health, maintenance, passwords, site
 from tests.compatibility.upgrade.agents import Agents
 from tests.compatibility.upgrade.elections import despite_elections
 from tests.compatibility.upgrade.fencing import Fencing
@@ -22,6 +22,7 @@ from tests.compatibility.upgrade.releases import (
     FOURTH,
     LEVELS,
     SECOND,
+    SEVENTH,
     SIXTH,
     THIRD,
     install,
@@ -235,6 +236,23 @@ def checking(release, cluster, random):
     return {"keys": keys, "eligibility": eligibility}
 
 
+def holding(release, cluster, random):
+    """Three hosts whose processes are all killed while a service is held on node2. On node1, it
+    never passed its health check. There are two mutes. hosts.tar has /run and /etc of each host."""
+    first = cluster.start()["node1"]
+    wait_for_level(release, first)
+    with Agents(cluster, settings=maintenance.SETTINGS) as agents:
+        maintenance.hold_after_missed_grace(release, agents, cluster)
+        muted_at_ms = time.time_ns() // 1_000_000
+        maintenance.add_mutes(release, first)
+        write(release, first, random)
+        wait_for_check(release, first)
+        keys = keys_of(first)
+        cluster.kill_all()
+    _archive_hosts(cluster)
+    return {"keys": keys, "muted_at_ms": muted_at_ms}
+
+
 def _archive_hosts(cluster):
     with tarfile.open(cluster.directory / "hosts.tar", "w") as archive:
         for node, top in itertools.product(cluster, ("run", "etc")):
@@ -309,13 +327,14 @@ def _live(release, cluster, random, *, checks, stop=True):
 SCENARIOS = {
     f"{release}-{scenario.__name__}": (release, size, scenario)
     for size, scenario, releases in (
-        (3, uneven, (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH)),
-        (1, restored, (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH)),
-        (1, young, (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH)),
-        (3, joined, (THIRD, FOURTH, FIFTH, SIXTH)),
-        (3, serving, (FOURTH, FIFTH, SIXTH)),
-        (1, replicating, (FIFTH, SIXTH)),
-        (3, checking, (SIXTH,)),
+        (3, uneven, (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH)),
+        (1, restored, (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH)),
+        (1, young, (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH)),
+        (3, joined, (THIRD, FOURTH, FIFTH, SIXTH, SEVENTH)),
+        (3, serving, (FOURTH, FIFTH, SIXTH, SEVENTH)),
+        (1, replicating, (FIFTH, SIXTH, SEVENTH)),
+        (3, checking, (SIXTH, SEVENTH)),
+        (3, holding, (SEVENTH,)),
         (3, skipped, (SECOND,)),
         (1, refused, (SECOND,)),
         (1, returned, (FIRST,)),

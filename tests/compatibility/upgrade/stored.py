@@ -23,6 +23,13 @@ def unpack(name, directory):
     return json.loads((directory / "expected.json").read_text())
 
 
+def unpack_with_hosts(name, directory):
+    """Like `unpack`, but also create the directories host-NODE with /run and /etc."""
+    expected = unpack(name, directory)
+    subprocess.run(["tar", "--no-same-owner", "-xmf", "hosts.tar"], cwd=directory, check=True)
+    return expected
+
+
 @asynccontextmanager
 async def upgraded(directory, names, level=features.SUPPORTED):
     """Run the nodes until they have applied the same log."""

@@ -1,10 +1,9 @@
-"""Checks, notifications, back-offs and generated unit files, as 0.5.0 left them.
+"""Checks, notifications, back-offs and generated unit files, as 0.5.0 and later left them.
 
 `checking` in scenarios.py describes the fixture.
 """
 
 import json
-import subprocess
 from types import SimpleNamespace
 
 import pytest
@@ -17,19 +16,16 @@ from raftd.ha.local.check import Check
 from raftd.ha.local.notifications import START, Notifications
 from raftd.ha.provision.own_files import OwnFiles
 from raftd.workloads import agents, keys
-from tests.compatibility.upgrade.releases import SIXTH
-from tests.compatibility.upgrade.stored import unpack, upgraded
+from tests.compatibility.upgrade.releases import SEVENTH, SIXTH
+from tests.compatibility.upgrade.stored import unpack_with_hosts, upgraded
 
 UNIT = "app.service"
 NOTIFY_FAILURE = "the notify command failed for start (status 1)"
 
 
-@pytest.fixture
-def expected(tmp_path):
-    """Unpack the data directories, and the directories host-NODE with /run and /etc."""
-    found = unpack(f"{SIXTH}-checking", tmp_path)
-    subprocess.run(["tar", "--no-same-owner", "-xmf", "hosts.tar"], cwd=tmp_path, check=True)
-    return found
+@pytest.fixture(params=[SIXTH, SEVENTH])
+def expected(request, tmp_path):
+    return unpack_with_hosts(f"{request.param}-checking", tmp_path)
 
 
 @pytest.fixture

@@ -19,7 +19,15 @@ from raftd.state_machine.replay import replay
 from raftd.state_machine.sqlite import SqliteState
 from raftd.state_machine.state_hash import context_of
 from raftd.storage.disk import Disk, DiskFull, StorageFailed
-from tests.compatibility.upgrade.releases import FIFTH, FIRST, FOURTH, SECOND, SIXTH, THIRD
+from tests.compatibility.upgrade.releases import (
+    FIFTH,
+    FIRST,
+    FOURTH,
+    SECOND,
+    SEVENTH,
+    SIXTH,
+    THIRD,
+)
 from tests.compatibility.upgrade.scenarios import SCENARIOS
 from tests.compatibility.upgrade.stored import content, keys_in, unpack, upgraded
 
@@ -70,7 +78,7 @@ async def test_the_history_of_old_keys_is_trimmed_and_not_wrong(autojump_clock, 
         assert (entry.node, entry.what) == ("node1", "put last, 3 bytes")
 
 
-@pytest.mark.parametrize("release", [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH])
+@pytest.mark.parametrize("release", [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH])
 def test_a_backup_is_restored(tmp_path, release):
     expected = unpack(f"{release}-uneven", tmp_path)
     config = tmp_path / "new.toml"

@@ -1,4 +1,4 @@
-"""The records and settings of a replicated disk, as 0.4.0 and 0.5.0 stored them (see disks.py)."""
+"""The records and settings of a replicated disk, as 0.4.0 and later stored them (see disks.py)."""
 
 import pytest
 
@@ -6,11 +6,11 @@ from raftd.api.base.access import DAEMON
 from raftd.api.kv.store import Store
 from raftd.ha.disk import copy
 from raftd.workloads import disk_users, disks, keys
-from tests.compatibility.upgrade.releases import FIFTH, SIXTH
+from tests.compatibility.upgrade.releases import FIFTH, SEVENTH, SIXTH
 from tests.compatibility.upgrade.stored import unpack, upgraded
 
 
-@pytest.mark.parametrize("release", [FIFTH, SIXTH])
+@pytest.mark.parametrize("release", [FIFTH, SIXTH, SEVENTH])
 async def test_only_the_copy_that_was_current_is_current(autojump_clock, tmp_path, release):
     unpack(f"{release}-replicating", tmp_path)
     async with upgraded(tmp_path, ["node1"]) as cluster:
@@ -32,7 +32,7 @@ async def test_only_the_copy_that_was_current_is_current(autojump_clock, tmp_pat
     assert disk.describe("node2") == "is stale (resync: 40 %)"
 
 
-@pytest.mark.parametrize("release", [FIFTH, SIXTH])
+@pytest.mark.parametrize("release", [FIFTH, SIXTH, SEVENTH])
 def test_the_settings_of_a_copy_are_understood(tmp_path, monkeypatch, release):
     unpack(f"{release}-replicating", tmp_path)
     monkeypatch.setattr(copy, "SAVED", str(tmp_path))

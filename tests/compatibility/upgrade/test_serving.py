@@ -5,7 +5,6 @@ tests set, so the results do not depend on the date or on the speed of the machi
 """
 
 import os
-import subprocess
 
 import pytest
 import trio
@@ -23,20 +22,17 @@ from raftd.workloads import agents, keys, preferences
 from raftd.workloads.status import Status
 from tests.compatibility.upgrade import passwords
 from tests.compatibility.upgrade.agents import TTL_S
-from tests.compatibility.upgrade.releases import FIFTH, FOURTH, SIXTH
-from tests.compatibility.upgrade.stored import unpack, upgraded
+from tests.compatibility.upgrade.releases import FIFTH, FOURTH, SEVENTH, SIXTH, marked_long
+from tests.compatibility.upgrade.stored import unpack_with_hosts, upgraded
 from tests.raftd.node.cluster import NOON
 
 UNIT = "app.service"
 CALL_S = 10
 
 
-@pytest.fixture(params=[FOURTH, FIFTH, pytest.param(SIXTH, marks=pytest.mark.long)])
+@pytest.fixture(params=[FOURTH, FIFTH, *marked_long(SIXTH, SEVENTH)])
 def expected(request, tmp_path):
-    """Unpack the data directories, and the directories host-NODE with /run and /etc."""
-    found = unpack(f"{request.param}-serving", tmp_path)
-    subprocess.run(["tar", "--no-same-owner", "-xmf", "hosts.tar"], cwd=tmp_path, check=True)
-    return found
+    return unpack_with_hosts(f"{request.param}-serving", tmp_path)
 
 
 def set_clocks(cluster, unix_time):

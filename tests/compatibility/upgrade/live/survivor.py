@@ -12,8 +12,8 @@ from pathlib import Path
 
 AT_STARTUP = {"cli", "completion", "options", "drop_in", "display"}
 """Imports in these modules, or of these modules, precede anything that a command waits for."""
-IN_SHORT_COMMANDS = {"as_text", "failback", "pages", "Steps"}
-"""Only `metrics`, `status`, `kv range` and `kv delete` import these names, as they begin."""
+IN_SHORT_COMMANDS = {"as_text", "existing", "failback", "pages", "Steps"}
+"""Only `metrics`, `status`, `units show`, `kv range` and `kv delete` import these names."""
 DISPATCHER = "raftd.ha.disk.main"
 """This module imports the code of one action, and then runs only that action."""
 

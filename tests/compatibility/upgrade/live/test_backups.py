@@ -4,16 +4,25 @@ import json
 
 import pytest
 
-from tests.compatibility.upgrade.releases import CURRENT, FIFTH, FOURTH, SIXTH, attempt, raftctl
+from tests.compatibility.upgrade.releases import (
+    CURRENT,
+    FIFTH,
+    FOURTH,
+    SEVENTH,
+    SIXTH,
+    attempt,
+    marked_long,
+    raftctl,
+)
 from tests.compatibility.upgrade.scenarios import cluster_of
 from tests.support.waiting import wait_until
 
 
-@pytest.mark.parametrize(
-    ("command", "daemon"),
-    [pair for each in (FOURTH, FIFTH, SIXTH) for pair in ((CURRENT, each), (each, CURRENT))],
-)
-def test_save_works_across_releases(command, daemon, tmp_path):
+@pytest.mark.parametrize("earlier", [FOURTH, *marked_long(FIFTH, SIXTH), SEVENTH])
+@pytest.mark.parametrize("old_part", ["command", "daemon"])
+def test_save_works_across_releases(earlier, old_part, tmp_path):
+    command = earlier if old_part == "command" else CURRENT
+    daemon = earlier if old_part == "daemon" else CURRENT
     with cluster_of(daemon, 2).start() as cluster:
         node, file = cluster["node1"], tmp_path / "backup"
 

@@ -34,7 +34,7 @@ def test_old_nodes_answer_and_old_jobs_are_judged():
         wait_until(lambda: codes(old) == {"member-down"}, "an old node's status is used")
 
 
-def test_the_previous_release_ignores_mutes():
+def test_0_5_ignores_mutes():
     def state(release, node):
         return json.loads(raftctl(release, node, "doctor"))["state"]
 

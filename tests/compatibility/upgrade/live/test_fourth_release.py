@@ -15,8 +15,10 @@ from tests.compatibility.upgrade.releases import (
     FIFTH,
     FOURTH,
     NOT_NOW,
+    SEVENTH,
     SIXTH,
     attempt,
+    marked_long,
     raftctl,
 )
 from tests.compatibility.upgrade.scenarios import cluster_of, wait_for_level
@@ -109,7 +111,7 @@ def start_fenced_set(earlier, cluster):
 
 
 @needs_namespaces
-@pytest.mark.parametrize("earlier", [FOURTH, pytest.param(FIFTH, marks=pytest.mark.long), SIXTH])
+@pytest.mark.parametrize("earlier", [*marked_long(FOURTH, FIFTH, SIXTH), SEVENTH])
 def test_new_agents_take_over_a_fenced_set_without_a_restart(earlier):
     with cluster_of(earlier, 3).start() as cluster:
         first, _, third = cluster
@@ -140,7 +142,7 @@ def test_new_agents_take_over_a_fenced_set_without_a_restart(earlier):
 
 
 @needs_namespaces
-@pytest.mark.parametrize("earlier", [FOURTH, pytest.param(FIFTH, marks=pytest.mark.long), SIXTH])
+@pytest.mark.parametrize("earlier", [*marked_long(FOURTH, FIFTH, SIXTH), SEVENTH])
 def test_old_and_new_agents_follow_the_same_preference(earlier):
     with cluster_of(earlier, 3).start() as cluster:
         first, second, third = cluster

@@ -15,10 +15,12 @@ from tests.compatibility.upgrade.releases import (
     FOURTH,
     LEVELS,
     NOT_NOW,
+    SEVENTH,
     SIXTH,
     THIRD,
     attempt,
     install,
+    marked_long,
     raftctl,
     run_python,
 )
@@ -45,9 +47,7 @@ def restart_with_tap(cluster, node):
 
 
 @needs_namespaces
-@pytest.mark.parametrize(
-    "earlier", [THIRD, FOURTH, pytest.param(FIFTH, marks=pytest.mark.long), SIXTH]
-)
+@pytest.mark.parametrize("earlier", [THIRD, *marked_long(FOURTH, FIFTH, SIXTH), SEVENTH])
 def test_a_mixed_cluster_uses_nothing_new_and_can_go_back(earlier):
     with cluster_of(earlier, 3) as cluster:
         site.form(earlier, cluster)

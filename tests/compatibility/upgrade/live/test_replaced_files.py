@@ -8,7 +8,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.compatibility.upgrade.releases import CURRENT, FIFTH, FOURTH, SIXTH, THIRD, source
+from tests.compatibility.upgrade.releases import (
+    CURRENT,
+    FIFTH,
+    FOURTH,
+    SEVENTH,
+    SIXTH,
+    THIRD,
+    marked_long,
+    source,
+)
 from tests.compatibility.upgrade.scenarios import cluster_of
 from tests.support.paths import REPOSITORY
 
@@ -19,7 +28,7 @@ WAITING_COMMANDS = (
     *("ha.units_add", "ha.units_hold", "ha.units_remove"),
     *("store.kv_watch", "store.lock", "store.log", "store.snapshot"),
 )
-"""The modules of the commands of 0.5.0 that can run for a long time."""
+"""The modules of the commands of 0.5.0 and 0.6.0 that can run for a long time."""
 
 
 def install(release, library):
@@ -79,11 +88,14 @@ def test_a_running_process_finds_all_that_it_loads_later(tmp_path, release, modu
     ],
     ids=["agent", "address", "fence", "replica", "commands"],
 )
-def test_a_process_of_0_5_loads_only_the_listed_names_later(tmp_path, modules, expected):
-    assert late_imports(tmp_path, SIXTH, modules) == expected
+@pytest.mark.parametrize("release", [*marked_long(SIXTH), SEVENTH])
+def test_a_process_since_0_5_loads_only_the_listed_names_later(
+    tmp_path, release, modules, expected
+):
+    assert late_imports(tmp_path, release, modules) == expected
 
 
-@pytest.mark.parametrize("release", [FIFTH, SIXTH])
+@pytest.mark.parametrize("release", [FIFTH, SIXTH, SEVENTH])
 def test_a_program_can_use_the_rest_of_the_library_after_the_upgrade(tmp_path, release):
     with cluster_of(release, 1).start() as cluster:
         node = cluster.wait_for_leader()

@@ -6,7 +6,10 @@ from tests.compatibility.upgrade import history, releases
 from tests.system.test_single_node import finish, site, systemd  # noqa: F401 - fixtures
 
 
-@pytest.mark.parametrize("release", [history.SECOND, history.FIFTH, history.PREVIOUS])
+@pytest.mark.parametrize(
+    "release",
+    [history.SECOND, *releases.marked_long(history.FIFTH, history.SIXTH), history.PREVIOUS],
+)
 def test_its_data_reaches_a_new_member(systemd, release):  # noqa: F811
     systemd.single(releases.source(release))
     second = finish(systemd)

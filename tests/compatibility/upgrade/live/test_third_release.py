@@ -4,6 +4,7 @@ import shutil
 
 import pytest
 
+from raftd.workloads.keys import ETCD_EXPORTED
 from tests.compatibility.upgrade import site
 from tests.compatibility.upgrade.agents import Agents
 from tests.compatibility.upgrade.elections import despite_elections
@@ -13,8 +14,10 @@ from tests.compatibility.upgrade.releases import (
     CURRENT,
     FIFTH,
     FOURTH,
+    SEVENTH,
     SIXTH,
     THIRD,
+    marked_long,
     raftctl,
     run_python,
 )
@@ -71,7 +74,7 @@ def end_sessions(node):
 
 
 @needs_namespaces
-@pytest.mark.parametrize("release", [THIRD, FOURTH, FIFTH, SIXTH])
+@pytest.mark.parametrize("release", [THIRD, FOURTH, *marked_long(FIFTH, SIXTH), SEVENTH])
 def test_stored_keys_rights_leases_and_holds_are_used(tmp_path, release):
     expected = unpack(f"{release}-joined", tmp_path)
     with own_loopback() as wrapper, cluster_of(CURRENT, 3) as cluster:
@@ -89,6 +92,9 @@ def test_stored_keys_rights_leases_and_holds_are_used(tmp_path, release):
             "import sys, tests.compatibility.upgrade.site as site; site.check_client(*sys.argv[1:])"
         )
         run_python(CURRENT, second, "-c", check, tmp_path, url_of(second))
+        if release == SEVENTH:  # It has recorded the export, which must still count as current.
+            exported = raftctl(CURRENT, second, f"kv get {ETCD_EXPORTED}")
+            assert exported.split() == raftctl(CURRENT, second, "clients ca").split()
 
         despite_elections(end_sessions, first)
         shutil.unpack_archive(tmp_path / "etc.tar", first.directory / "etc")
