@@ -16,6 +16,9 @@ from raftd.scheduler.scheduler import Scheduler, Timer
 
 STATUS_INTERVAL = 1.0
 """Seconds between two updates of the status line."""
+FEED_INTERVAL = 0.25
+"""The most seconds between two feedings of the watchdog. Its timeout also runs while the whole host
+is paused, so the longest pause that a node survives is the timeout minus this interval."""
 RETRY_INTERVAL = 0.05
 
 
@@ -92,10 +95,15 @@ class ServiceManager:
         microseconds = os.environ.get("WATCHDOG_USEC", "")
         if not microseconds.isdecimal() or int(microseconds) == 0:
             return
+        timeout_s = int(microseconds) / 1e6
+        interval_s = min(FEED_INTERVAL, timeout_s / 3)
         while True:
             if alive():
                 self._notify("WATCHDOG=1")
-            await trio.sleep(int(microseconds) / 1e6 / 3)
+                await trio.sleep(interval_s)
+            else:
+                # After a pause, this task can run before the node has handled its overdue timers.
+                await trio.sleep(RETRY_INTERVAL)
 
 
 def _wait_and_feed() -> None:

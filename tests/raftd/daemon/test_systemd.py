@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import random
 import socket
 from collections.abc import Iterator
 from contextlib import closing, suppress
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -50,15 +52,40 @@ async def test_the_watchdog_is_fed_only_while_the_node_makes_progress(
     progress = True
     async with trio.open_nursery() as nursery:
         nursery.start_soon(manager.feed_watchdog, lambda: progress)
-        await trio.sleep(11)
-        assert told(systemd) == ["WATCHDOG=1"] * 6, "three times in each interval"
+        await trio.sleep(1.1)
+        assert told(systemd) == ["WATCHDOG=1"] * 5
         progress = False
         await trio.sleep(11)
         assert told(systemd) == []
         progress = True
-        await trio.sleep(3)
+        await trio.sleep(1)
         assert "WATCHDOG=1" in told(systemd)
         nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("seed", range(20))
+async def test_the_watchdog_does_not_expire_in_a_short_pause(
+    seed, scheduler, monkeypatch, autojump_clock
+):
+    feedings = []
+    late_until = 0.0
+
+    class Recorder(ServiceManager):
+        def _notify(self, message):
+            feedings.append(trio.current_time())
+
+    monkeypatch.setenv("WATCHDOG_USEC", "6000000")
+    monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
+    manager = Recorder(scheduler)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(manager.feed_watchdog, lambda: trio.current_time() >= late_until)
+        await trio.sleep(random.Random(seed).uniform(1, 5))
+        autojump_clock.jump(5.6)
+        late_until = trio.current_time() + 0.01
+        await trio.sleep(10)
+        nursery.cancel_scope.cancel()
+    times = [*feedings, trio.current_time()]
+    assert max(later - earlier for earlier, later in pairwise(times)) < 6
 
 
 @pytest.mark.system
