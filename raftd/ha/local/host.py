@@ -20,6 +20,7 @@ from raftd.ha.base.background import Background
 from raftd.ha.base.log import Log
 from raftd.ha.base.notifier import Notifier
 from raftd.ha.base.plain_files import overwrite, remove, text_of
+from raftd.ha.base.signals import BlockedSignals
 from raftd.ha.local.command import Command, HookCommand, SystemctlCommand
 from raftd.ha.local.settings import load
 from raftd.ha.local.turns import Turns
@@ -47,7 +48,7 @@ class Host:
     `must_reload`."""
 
     def __init__(self) -> None:
-        signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
+        self._signals = BlockedSignals(_SIGNALS)
         self.must_exit = self.must_reload = False
         self.turns = Turns()
         self.etc = Background(self.now)
@@ -102,11 +103,10 @@ class Host:
 
         A reply of the node also ends the sleep, but returns False: see `SignallingNetwork`."""
         self.turns.expire(self.now())
-        received = signal.sigtimedwait(_SIGNALS, max(0.0, seconds))
-        if received is not None:
-            self.must_exit |= received.si_signo in _STOP
-            self.must_reload |= received.si_signo == signal.SIGHUP
-        return received is not None and received.si_signo != signal.SIGURG
+        received = self._signals.receive(seconds)
+        self.must_exit |= received in _STOP
+        self.must_reload |= received == signal.SIGHUP
+        return received is not None and received != signal.SIGURG
 
     def feed(self, watchdog_s: float, *, now: bool = False) -> None:
         """Feed systemd's watchdog, and set its timeout. systemd replaces this process unless it
