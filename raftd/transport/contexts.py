@@ -86,6 +86,7 @@ class Context:
     def stop_sending(self) -> bool:
         """Stop sending the last message. Return True if it was already sent."""
         if self._is_sending:
+            # This needs nng 1.11. In 1.12, it overwrites the result of a finished operation.
             lib.nng_aio_cancel(self._sending)
             lib.nng_aio_wait(self._sending)
             self._finish_send()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+from contextlib import closing
 from pathlib import Path
 
 import pynng
@@ -364,6 +365,22 @@ async def test_what_is_not_sent_does_not_stay_in_memory(scheduler: Scheduler) ->
         for _ in range(100):
             fail_to_send()
         assert resident_bytes() - before < 30 * len(message)
+
+
+async def test_a_request_that_was_sent_late_is_reported_as_sent(scheduler: Scheduler) -> None:
+    """An unsent request may be repeated. nng 1.12 fails this test, because canceling a finished
+    operation overwrites its result."""
+    address = "inproc://sent-late"
+    with (
+        pynng.Req0(resend_time=-1) as client,
+        pynng.Rep0(listen=address, recv_timeout=20_000) as server,
+        closing(Context(scheduler, client, unused, unused)) as context,
+    ):
+        assert not context.send(b"request")
+        client.dial(address, block=True)
+        assert server.recv() == b"request"
+        pynng.lib.nng_aio_wait(context._sending)  # `has_sent` would also collect the result
+        assert context.stop_sending()
 
 
 async def test_a_context_closed_while_sending_gives_the_message_back(scheduler: Scheduler) -> None:
