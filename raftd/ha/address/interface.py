@@ -5,8 +5,8 @@ from __future__ import annotations
 from contextlib import closing, suppress
 
 from raftd.ha.address.errors import AddressError
-from raftd.ha.address.kernel import Kernel
-from raftd.ha.address.name import Address, Wanted, parse
+from raftd.ha.address.kernel import Assigned, Kernel
+from raftd.ha.address.name import Address, Network, Wanted, parse
 from raftd.ha.address.records import NamedTuple
 
 
@@ -37,6 +37,27 @@ def choose(wanted: Wanted, kernel: Kernel, option: str = "") -> Place:
     if index is None:
         index = _only(matching, wanted, kernel, option)
     return Place(ip, index, ip.max_prefixlen if index in matching else wanted.network.prefixlen)
+
+
+def hides_permanent_address(place: Place, addresses: list[Assigned]) -> bool:
+    """Return whether outgoing IPv4 connections prefer the floating address to a permanent one.
+
+    `addresses` is in the kernel's order. The source of a connection is the first address in the
+    next hop's network (its primary address), or else the interface's first address."""
+    primaries: dict[Network, Assigned] = {}
+    for address in addresses:
+        if address.interface != place.interface or address.ip.is_link_local:
+            continue
+        primary = primaries.setdefault(address.network, address)
+        if primary.is_floating and primary.ip == place.ip and not address.is_floating:
+            return True
+    is_ahead = False
+    for primary in primaries.values():
+        if not primary.is_floating:
+            return is_ahead
+        if primary.ip == place.ip:
+            is_ahead = True
+    return False
 
 
 def problem_with(name: str) -> str:

@@ -29,12 +29,17 @@ _ADDRESS = struct.Struct("=BBBBi")  # family, prefix length, flags, scope, index
 _ATTRIBUTE = struct.Struct("=HH")  # length, type
 _STATUS = struct.Struct("=i")
 _LINK_MAC, _LINK_NAME, _LINK_FAMILIES = 1, 3, 26
+_LINK_ALTERNATIVE_NAME = 53
+_MAX_NAME_BYTES = 15
+"""Only an alternative name can be longer."""
 _FAMILIES = {4: socket.AF_INET, 6: socket.AF_INET6}
 _IPV4_SETTINGS, _IPV6_SETTINGS = 1, 2
 _PROMOTE_SECONDARIES = 20
 _PEER, _LOCAL, _LIFETIMES, _MADE_BY = 1, 2, 6, 11
 _UP_AND_RUNNING = 0x1 | 0x40
+_FLAGS = 8
 _NO_DETECTION = 0x2
+_NO_PREFIX_ROUTE = 0x200
 _SO_ATTACH_FILTER = 26
 _US = b"\x72"
 """Marks the addresses that this program has added (IFA_PROTO, since Linux 5.18)."""
@@ -102,7 +107,9 @@ class Kernel:
         """Return the index of the interface with this name or alternative name, or None.
 
         if_nametoindex(3) would wait for modprobe if the interface does not exist."""
-        request = bytes(_LINK.size) + _attribute(_LINK_NAME, os.fsencode(name) + b"\0")
+        encoded = os.fsencode(name)
+        kind = _LINK_NAME if len(encoded) <= _MAX_NAME_BYTES else _LINK_ALTERNATIVE_NAME
+        request = bytes(_LINK.size) + _attribute(kind, encoded + b"\0")
         try:
             return int(_LINK.unpack_from(self._request(_GET_LINK, 0, request)[0])[2])
         except OSError as error:
@@ -171,6 +178,20 @@ class Kernel:
         except OSError as error:
             if error.errno not in {errno.EADDRNOTAVAIL, errno.ENODEV, errno.ENXIO}:
                 raise
+
+    def move_to_end(self, ip: Address, index: int, length: int, valid_s: int) -> None:
+        """Move an IPv4 address behind the other addresses of its interface.
+
+        The kernel can only remove and append addresses. Meanwhile, a copy with another prefix
+        length receives the packets, and preserves the routes that have the address as a source."""
+        copy_length = 30 if length == 31 else 31
+        no_route = _attribute(_FLAGS, struct.pack("=I", _NO_PREFIX_ROUTE))
+        self._request(_NEW_ADDRESS, _REPLACE, _floating(ip, index, copy_length, valid_s) + no_route)
+        try:
+            self.remove(ip, index, length)
+            self.add(ip, index, length, valid_s)
+        finally:
+            self.remove(ip, index, copy_length)
 
     def _promote_secondaries(self, ip: Address, index: int, length: int) -> None:
         """Keep the kernel from removing later addresses of the same network along with this one."""

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from raftd.ha.address.errors import AddressError
-from raftd.ha.address.interface import Place
+from raftd.ha.address.interface import Place, hides_permanent_address
 from raftd.ha.address.kernel import LIFETIME_S, Kernel, Link
 from raftd.ha.address.neighbours import Neighbours
 
@@ -39,6 +39,9 @@ WITHDRAWN_S = 0.05
 """How often the deadline is read after it has passed."""
 SEARCH_S = 0.2
 """How often a deleted interface is looked for."""
+MIN_ORDER_GAP_S, MAX_ORDER_GAP_S = 0.25, 20
+"""The order of the interface's addresses is checked soon after each event, and then at doubling
+intervals. A new address is not an event: see `Changes`."""
 
 
 class AddressMaintainer:
@@ -77,6 +80,8 @@ class AddressMaintainer:
         self._gap = 0
         self._next_announcement = 0.0
         self._next_warning = 0.0
+        self._order_gap_s = MIN_ORDER_GAP_S
+        self._next_order_check = 0.0
         self.conflicts: dict[bytes, float] = {}
         """The MAC address of each other device that uses the address, and when it was last seen."""
 
@@ -87,6 +92,8 @@ class AddressMaintainer:
         AddressError and OSError."""
         if has_events or now >= self._due:
             self._due = self._keep(now)
+        if self._ip.version == 4 and self.is_added:
+            self._keep_order(now, has_events=has_events)
         if (left_s := self._time_left()) > 0 and self._needs_renewal(now, left_s):
             self._renew(now, left_s)
             left_s = self._time_left()
@@ -131,6 +138,23 @@ class AddressMaintainer:
             self._announce(now, link)
         expiries = [each + CONFLICT_S for each in self.conflicts.values()]
         return min([self._next_announcement, *expiries])
+
+    def _keep_order(self, now: float, *, has_events: bool) -> None:
+        """Keep the address behind the host's own, which returns later after a network restart."""
+        if has_events:
+            self._order_gap_s = MIN_ORDER_GAP_S
+            self._next_order_check = min(self._next_order_check, now + MIN_ORDER_GAP_S)
+        if now < self._next_order_check:
+            return
+        self._next_order_check = now + self._order_gap_s
+        self._order_gap_s = min(2 * self._order_gap_s, MAX_ORDER_GAP_S)
+        with suppress(OSError):  # the next check tries again, and `_add` restores a lost address
+            is_misplaced = hides_permanent_address(self.place, self._kernel.addresses(4))
+            left_s = self._time_left()
+            if is_misplaced and left_s > 0:
+                self._next_renewal = now
+                self._kernel.move_to_end(*self.place, _lifetime_s(left_s))
+                self._debug(f"moved {self._ip} behind the host's permanent address", "")
 
     def _find_link(self) -> Link | None:
         """Return the state of the interface. If it was deleted, look for its replacement."""

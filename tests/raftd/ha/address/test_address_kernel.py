@@ -189,6 +189,50 @@ print(has(ip), stop(pid), has(ip))
     assert printed(program) == ["True", "0", "False"]
 
 
+@pytest.mark.parametrize("length", [15, 16, 127])
+def test_an_interface_is_found_by_its_alternative_name(length):
+    program = f"""
+plug("192.0.2.1/24")
+name = "n" * {length}
+run_ip("link property add dev eth0 altname " + name)
+print(host.index(name) == host.index("eth0"), host.index(name + "n"), flush=True)
+print(stop(keep(NAME + "/" + name)), has())
+"""
+    assert printed(program) == ["True", "None", "0", "False"]
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("192.0.2.1/24", "192.0.2.1/24"),
+        ("198.51.100.1/32", "198.51.100.1/32"),
+        ("198.51.100.1/32", "192.0.2.1/24"),
+    ],
+)
+def test_outgoing_connections_use_the_permanent_address_after_a_flush(before, after):
+    program = f"""
+def source(destination):
+    with socket.socket(type=socket.SOCK_DGRAM) as connection:
+        connection.connect((destination, 9))
+        return connection.getsockname()[0]
+
+plug("{before}")
+pids = [keep("192.0.2.10/24/eth0"), keep("192.0.2.11/24/eth0")]
+for pid in pids:
+    os.kill(pid, signal.SIGSTOP)  # or ip would flush repeatedly
+run_ip("address flush dev eth0")
+for pid in pids:
+    os.kill(pid, signal.SIGCONT)
+until(lambda: has() and has("192.0.2.11"))
+run_ip("route add 203.0.113.7 dev eth0 src 192.0.2.10", "address add {after} dev eth0",
+    "route add default via 203.0.113.254 dev eth0 onlink")
+until(lambda: source("203.0.113.1") == "{after}".split("/")[0])
+until(lambda: len(host.addresses(4)) == 3)
+print(source("203.0.113.7"), *map(stop, pids), len(host.addresses(4)))
+"""
+    assert printed(program) == ["192.0.2.10", "0", "0", "1"]
+
+
 def test_a_removal_wakes_the_processes_of_addresses_but_a_renewal_does_not():
     program = """
 run_ip("link set lo up")

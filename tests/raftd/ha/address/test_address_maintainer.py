@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import math
 import random
-from ipaddress import ip_address
+from ipaddress import ip_address, ip_network
 
 import pytest
 
 from raftd.ha.address.errors import AddressError
 from raftd.ha.address.interface import Place
-from raftd.ha.address.kernel import LIFETIME_S, Kernel, Link
+from raftd.ha.address.kernel import LIFETIME_S, Assigned, Kernel, Link
 from raftd.ha.address.maintainer import (
     GAPS_S,
     LINK_TIMEOUT_S,
@@ -25,6 +25,8 @@ PLACE = Place(ip_address("192.0.2.10"), 2, 32)
 OWN, OTHER = bytes.fromhex("020000000001"), bytes.fromhex("020000000002")
 UP = Link("eth0", is_up=True, mac=OWN)
 DOWN = UP._replace(is_up=False)
+FLOATING = Assigned(PLACE.ip, ip_network(PLACE.ip), 2, is_floating=True)
+PERMANENT = Assigned(ip_address("192.0.2.1"), ip_network("192.0.2.0/24"), 2, is_floating=False)
 
 
 class Host(Kernel, Neighbours):
@@ -37,6 +39,8 @@ class Host(Kernel, Neighbours):
         self.refuses: OSError | None = None
         self.expires = 0.0
         self.renewals = 0
+        self.order = [PERMANENT, FLOATING]
+        self.moves = 0
         self.announced: list[float] = []
         self.claims: set[bytes] = set()
         self.warnings: list[str] = []
@@ -67,7 +71,7 @@ class Host(Kernel, Neighbours):
         return self.deadline - self.now
 
     def _call(self, name: str) -> None:
-        assert name == "link" or self.time_left() > 0, f"{name} after the deadline"
+        assert name in {"link", "addresses"} or self.time_left() > 0, f"{name} after the deadline"
         if name == self.stalls_in:
             self.now = self.deadline + 1
 
@@ -79,6 +83,16 @@ class Host(Kernel, Neighbours):
         assert index == PLACE.interface
         self._call("link")
         return self.state
+
+    def addresses(self, version: int) -> list[Assigned]:
+        self._call("addresses")
+        return self.order
+
+    def move_to_end(self, ip: Address, index: int, length: int, valid_s: int) -> None:
+        self._call("move")
+        self.order.remove(FLOATING)
+        self.order.append(FLOATING)
+        self.moves += 1
 
     def attach(self, link: Link) -> None:
         pass
@@ -227,7 +241,30 @@ def test_another_device_is_a_rival_until_it_has_been_silent_for_a_while(host: Ho
     assert not host.maintainer.conflicts
 
 
+@pytest.mark.parametrize("delay_s", [0, 0.3, 4, 300])
+def test_the_address_moves_once_when_the_permanent_address_returns(host: Host, delay_s) -> None:
+    host.run(100)
+    host.order = [FLOATING]
+    host.turn()
+    host.run(delay_s)
+    host.order.append(PERMANENT)
+    host.run(min(delay_s, 20) + 1)
+    assert host.order == [PERMANENT, FLOATING]
+    host.run(100)
+    assert host.moves == 1
+
+
 # ---- the lease's deadline
+
+
+def test_the_address_is_not_reordered_after_a_stall_beyond_the_deadline() -> None:
+    host = Host()
+    host.order = [FLOATING, PERMANENT]
+    host.deadline = host.now + 2
+    host.stalls_in = "addresses"
+    host.turn()
+    assert host.moves == 0
+    assert not host.has_address
 
 
 @pytest.mark.parametrize("state", [UP, DOWN])
