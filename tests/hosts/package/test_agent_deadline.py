@@ -1,10 +1,12 @@
-"""The agent's main thread makes no system call that can block, and nothing imports a module."""
+"""Nothing delays the agent at the lease's deadline, and a service that it kills stays down."""
 
 from __future__ import annotations
 
 import re
 import subprocess
 from pathlib import Path
+
+import pytest
 
 from tests.support import syscalls
 
@@ -31,6 +33,14 @@ LOCKS = (
     "for f in $(find /etc/raftd /run/raftd* -readable -type d,f); do flock -sn $f sleep 99 & done"
 )
 WORKERS = "grep -saq '^sleep.777' /proc/[0-9]*/cmdline"
+RESTARTING = """[Service]
+ExecStart=/bin/sh -c 'echo started >>/run/starts; exec sleep infinity'
+Restart=always
+"""
+SLOW_SYSTEMCTL = """#!/bin/sh
+while test -e /run/slow && grep -q raftd-elect /proc/self/cgroup; do sleep 0.2; done
+exec /bin/systemctl "$@"
+"""
 
 
 def test_the_deadline_waits_for_nothing_and_no_module_is_loaded_late(host, tmp_path):
@@ -86,3 +96,26 @@ def _exercise(host):
     host.until(f"! {WORKERS}")
     host.until("! systemctl is-active tunnel | grep -v inactive")
     assert "192.0.2.10" not in host.in_network("ip", "address")
+
+
+@pytest.mark.long
+def test_systemd_does_not_restart_a_service_that_was_killed_at_the_deadline(host):
+    """The agent's systemctl is slow, so systemd sees a crash before it gets the request to stop."""
+    unit = r"app@a\x2db.service"
+    host.write("/etc/systemd/system/app@.service", RESTARTING)
+    host.write("/usr/local/bin/systemctl", SLOW_SYSTEMCTL)
+    host.sh("chmod +x /usr/local/bin/systemctl")
+    host.run("systemctl", "start", "raftd@node1", f"raftd-elect@{unit}")
+    host.until("raftctl units | grep ' runs '")
+    host.run("systemctl", "kill", "--signal=KILL", unit)
+    host.until("test $(wc -l </run/starts) = 2")
+    assert host.show(unit, "NRestarts") == "1", "Restart= works while the host has the lock"
+
+    host.sh("touch /run/slow; systemctl stop raftd@node1")
+    host.until(f"systemctl is-active '{unit}' | grep -Ex 'inactive|failed'")
+    assert host.sh("wc -l </run/starts") == "2"
+    host.run("systemctl", "restart", unit)  # is skipped without an error
+    assert host.sh("wc -l </run/starts") == "2"
+
+    host.sh("rm /run/slow; systemctl start raftd@node1")
+    host.until("test $(wc -l </run/starts) = 3")

@@ -33,6 +33,14 @@ def test_each_unit_of_a_set_can_start_only_while_the_agent_permits_it(tmp_path):
         conditions = re.findall(r"(?m)^ConditionFileNotEmpty=(.+)", drop_ins)
         return all((tmp_path / each).read_bytes() for each in conditions)
 
+    def cancels_restarts():
+        guard = (tmp_path / "units/app.service.d/zz-raftd-app.service.conf").read_text()
+        assert "Wants=raftd-guard@app.service" in guard.splitlines()
+        (drop_in,) = tmp_path.glob("units/raftd-guard@*.d/*.conf")
+        (permit,) = re.findall(r"(?m)^ConditionFileNotEmpty=\|!(.+)", drop_in.read_text())
+        return not (tmp_path / permit).read_bytes()
+
     for permits in (True, False):
         files.save_lease(SavedLease(7, 99.5, Margins()), permits=permits)
         assert [can_start(unit) for unit in (*UNITS, FSCK)] == [permits] * 3
+        assert cancels_restarts() != permits
