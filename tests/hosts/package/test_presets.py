@@ -1,5 +1,7 @@
 """systemd's presets enable nothing that the administrator has not chosen, and keep the guards."""
 
+import pytest
+
 from tests.hosts.package import elected
 
 INSTANCES = (
@@ -16,6 +18,7 @@ def enabled_units(host):
     return set(host.sh("find /etc/systemd/system -type l -name 'raftd*' -printf '%f\\n'").split())
 
 
+@pytest.mark.long
 def test_the_first_boot_of_an_image_enables_no_unit(host):
     before = enabled_units(host)
     host.write("/etc/systemd/system/control.target", "[Install]\nWantedBy=multi-user.target\n")
