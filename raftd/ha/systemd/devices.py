@@ -71,12 +71,14 @@ def _preparations(
 ) -> set[str]:
     """Return `consumer` and the units that the set starts in preparation for it."""
     providers = graph.providers([consumer])
+    # Debian 12 has one quota check for all mounts, which is ordered after every file system check.
+    prepared = [name for name in providers if not graph.is_before(consumer, name)]
     services = [name for name in started if not name.endswith(".mount")]
     for name in sorted(graph.units.pulled(services, ()).union(stack)):
         if not name.endswith(".service") or not graph.may_provide(name):
             continue
         is_for_set = any(name in graph.units[service].pulls for service in services)
-        is_earlier = any(graph.is_before(name, later) for later in providers)
+        is_earlier = any(graph.is_before(name, later) for later in prepared)
         if is_earlier or (is_for_set and name.startswith(MAPPERS)):
             providers |= graph.providers([name])
     return providers

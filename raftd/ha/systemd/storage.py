@@ -92,6 +92,7 @@ def _stack(graph: StorageGraph, members: Collection[str]) -> set[str]:
     """Return the mounts that the members need, and the units that provide their storage."""
     mounts = {name for name in members if name.endswith(".mount")}
     mounts |= needed_mounts(graph.units, members)
+    graph.prefetch(mounts)
     # A service can also use a raw device, or start a helper for its mount.
     pulled = graph.units.pulled(set(members) - mounts, ())
     direct = {name for name in pulled if name.startswith(MAPPERS + FILE_SYSTEM_TOOLS)}
@@ -129,7 +130,7 @@ def _other_users(
     for user in _outside_users(graph, stack, members):
         users |= dict.fromkeys(graph.providers([user]), user)
     # systemd forgets the units of a stopped set, so a helper's RequiredBy= would not list them.
-    graph.units.load(member.name for other in others.values() for member in other)
+    graph.prefetch(member.name for other in others.values() for member in other)
     for root, other in others.items():
         names = {member.name for member in other}
         needed = _stack(graph, names) | graph.units.pulled(names, ())

@@ -56,6 +56,17 @@ class StorageGraph:
         self.units = graph
         self._elected = elected
 
+    def prefetch(self, names: Iterable[str]) -> None:
+        """Load the units below `names` level by level, because each query costs a process."""
+        level = set(names)
+        seen = {"-.mount"}
+        while level:
+            self.units.load(level)
+            seen |= level
+            pulled = {other for name in level for other in self.units[name].pulls} - seen
+            related = {name for name in pulled if not name.startswith(_UNRELATED)}
+            level = {name for name in related if name.endswith((".service", ".mount", ".device"))}
+
     def providers(self, names: Iterable[str]) -> set[str]:
         """Return `names`, and the devices, services and targets that they pull in on demand.
         The search does not continue through further mounts or through the host's services."""

@@ -1,7 +1,8 @@
 """`SharedDiskLab`: two guests that share one SCSI disk, and a third node outside them.
 
-Most sets are created with the commands of docs/ha/shared-disks.md. Each set's service appends its
-host's name to a file on each of its mounts when it starts.
+The setup follows docs/ha/shared-disks.md. Each agent costs an emulated processor much time, so there
+are only two sets, with three mounts each. A service appends its host's name to a file on each of
+its mounts when it starts.
 """
 
 import re
@@ -13,15 +14,18 @@ from tests.hosts.package import debian
 from tests.hosts.package.pages import DOCS, follow
 
 DISK = "/dev/disk/by-id/scsi-0QEMU_QEMU_HARDDISK_shared"
-SETS = ("plain", "secret", "left", "right", "stacked")
+SETS = {"left": "/srv/plain /srv/secret", "right": "/srv/stacked /srv/stacked2"}
+"""Each set has a volume in the same LVM group, and these further mounts."""
 _PARTITION_SECTORS = 256 * 2048
 _PACKAGES = (
     *("udev", "kmod", "iproute2", "busybox-static", "e2fsprogs", "linux-image-amd64"),
     *("tiny-initramfs", "lvm2", "cryptsetup", "quota"),
 )
 _FAST_LUKS = "luksFormat --pbkdf pbkdf2 --pbkdf-force-iterations 1000 --luks2-keyslots-size 1M"
-_SERVICE = """[Service]
-ExecStartPre=sh -ec 'for top in /srv/%N*; do echo %H >>$top/starts; sync -f $top; done'
+_SERVICE = """[Unit]
+RequiresMountsFor={0}
+[Service]
+ExecStartPre=sh -ec 'for top in /srv/%N {0}; do echo %H >>$top/starts; sync -f $top; done'
 ExecStart=sleep infinity"""
 _UUID = "11111111-2222-3333-4444-555555555555"
 _CREATE_STACKED = f"""
@@ -40,9 +44,8 @@ _DEFINE_STACKED = f"""
 cd /etc/systemd/system
 sed 's,shared/,inner/,; s/dev-disk.*device/dev-mapper-below.device/' shared-volume@.service \
     >inner-volume@.service
-mkdir dev-shared-outer.device.wants stacked.service.d
+mkdir dev-shared-outer.device.wants
 ln -s ../shared-volume@.service dev-shared-outer.device.wants/shared-volume@outer.service
-printf '[Unit]\\nRequiresMountsFor=/srv/stacked2\\n' >stacked.service.d/second.conf
 echo 'above /dev/shared/outer /etc/secret.key luks,noauto' >>/etc/crypttab
 echo 'below {DISK}-part4 /etc/secret.key luks,noauto' >>/etc/crypttab
 echo '/dev/mapper/above /srv/stacked ext4 noauto,_netdev,x-systemd.makefs 0 2' >>/etc/fstab
@@ -118,11 +121,11 @@ class SharedDiskLab(Lab):
 
     def _install(self, guest):
         guest.await_boot()
-        for name in SETS:
-            guest.write(f"/etc/systemd/system/{name}.service", _SERVICE)
+        for name, mounts in SETS.items():
+            guest.write(f"/etc/systemd/system/{name}.service", _SERVICE.format(mounts))
         guest.sh("umask 077; echo only for tests >/etc/secret.key")
         guest.sh(f"cp /root/all/{guest.name}.toml /etc/raftd")
-        guest.sh(f"systemctl enable --now raftd@{guest.name} raftd-fence@softdog")
+        guest.sh(f"systemctl enable --no-reload --now raftd@{guest.name} raftd-fence@softdog")
 
     def _follow(self, heading, name, partition=0):
         note(f"  {heading}: {name}")

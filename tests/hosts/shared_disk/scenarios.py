@@ -4,17 +4,20 @@ import re
 import shlex
 
 from tests.hosts.disks.lab import note, until
-from tests.hosts.shared_disk.lab import SETS, section
+from tests.hosts.shared_disk.lab import DISK, SETS, section
 
-_RELATED = re.compile(r"srv-|systemd-(fsck|makefs|growfs|cryptsetup)@|.*(-volume@|quota)")
+_RELATED = re.compile(r"srv-|dev-|systemd-(fsck|makefs|growfs|cryptsetup)@|.*-volume@|.*quota.*service")
 
 
 def related_units(guest):
     """Return the sets' services, mounts and helpers according to systemd, not to raftd."""
-    listed = guest.sh(f"systemctl list-dependencies --all --plain --full {' '.join(SETS)}")
-    names = {name for name in listed.split() if name.endswith((".service", ".mount"))}
-    related = {name for name in names if _RELATED.match(name)} - {"quota.service"}
-    return [*SETS, *sorted(related)]
+    units = set()
+    level = set(SETS)
+    while level:
+        units |= level
+        shown = guest.sh(f"systemctl show -P Requires,Wants,BindsTo {shlex.join(level)}")
+        level = set(filter(_RELATED.match, shlex.split(shown))) - units
+    return sorted(unit for unit in units if not unit.endswith(".device"))
 
 
 def volumes(guest):
@@ -25,10 +28,14 @@ def start_everything(standby, writes):
     """Start and restart each related unit. The standby's count of writes must stay `writes`."""
     units = related_units(standby)
     assert {"shared-volume@outer.service", "systemd-cryptsetup@below.service"} <= set(units)
-    for unit in units:
-        standby.sh(f"systemctl start {shlex.quote(unit)}; systemctl restart {shlex.quote(unit)}")
-        extra = standby.writes() - writes
-        assert not extra, f"a start of {unit} on the standby caused {extra} writes"
+    # The plain mount comes first, because it cannot wait for a device if its guards are wrong.
+    for names in (["srv-plain.mount"], units):
+        for verb in ("start", "restart"):
+            # systemctl makes a separate transaction for each unit.
+            command = f"systemctl {verb} {shlex.join(names)}"
+            standby.sh(command)
+            extra = standby.writes() - writes
+            assert not extra, f"`{command}` on the standby caused {extra} writes"
     assert not volumes(standby)
     assert standby.sh("systemctl list-jobs --no-legend 'dev-*'") == ""
     note(f"  {standby.name} started and restarted {len(units)} units without a write")
@@ -41,7 +48,7 @@ def standby_starts_units(lab, first, second):
 
 def standby_reboots(lab, first, second):
     """The services are enabled, as by a deployment tool, so the boot tries to start them."""
-    second.sh(f"systemctl add-wants multi-user.target {' '.join(SETS)}")
+    second.sh(f"systemctl add-wants --no-reload multi-user.target {' '.join(SETS)}")
     second.reboot()
     second.sh(f"systemctl disable {' '.join(SETS)}")
     lab.await_health()
@@ -60,14 +67,14 @@ def holder_finds_the_same_helpers(lab, first, second):
 
 def standby_loses_the_disk(lab, first, second):
     second.sh("echo 1 >/sys/block/sda/device/delete")
-    devices = ("by-label/plain", "part2", "part3")
+    expected = {"/dev/disk/by-label/plain", *(f"{DISK}-part{number}" for number in (2, 3, 4))}
 
     def is_reported():
-        report = " ".join(lab.ctl("doctor", None).split())
-        is_blocked = lab.ctl("-o json units", None).count("cannot start") >= len(SETS)
-        return is_blocked and all(f"{device} is missing" in report for device in devices)
+        reports = lab.ctl("kv range raftd/agents/")
+        return set(re.findall(r"the device (\S+) is missing", reports)) == expected
 
-    until(is_reported, "each set reports its device")
+    until(is_reported, "the agents report exactly the disk's devices")
+    until(lambda: "is missing" in str(lab.findings()), "a finding reports the device")
     second.sh("echo '- - -' | tee /sys/class/scsi_host/*/scan")
     lab.await_health()
     assert second.writes() == 0
@@ -76,11 +83,10 @@ def standby_loses_the_disk(lab, first, second):
 def sets_move(lab, first, second):
     """Two sets use one volume group on different hosts. A former holder stops writing."""
     lab.move("left", second)
-    assert volumes(second) == {"shared-left"}
+    assert volumes(second) == {"shared-left", "secret"}
     assert "shared-left" not in volumes(first)
     lab.await_holder(first, "right")
-    for name in sorted(set(SETS) - {"left"}):
-        lab.move(name, second)
+    lab.move("right", second)
     assert not volumes(first)
     lab.await_health()
     start_everything(first, first.writes())
@@ -100,18 +106,17 @@ def holder_reboots(lab, first, second):
 def forced_check(lab, first, second):
     """The manual's check finds no error, and causes no failover."""
     writes = second.writes()
-    for name in ("plain", "stacked"):
-        commands = re.findall(r"(?m)^# (.*)", section("Force a file system check", name))
-        first.sh("\n".join(commands).replace("e2fsck -f", "e2fsck -fn"))
+    commands = re.findall(r"(?m)^# (.*)", section("Force a file system check", "left"))
+    first.sh("\n".join(commands).replace("e2fsck -f", "e2fsck -fn"))
     lab.await_health()
     assert second.writes() == writes
 
 
 def set_is_removed(lab, first, second):
     for guest in (second, first):
-        guest.sh("raftctl --timeout 60 units remove secret")
+        guest.sh("raftctl --timeout 60 units remove left")
     assert "secret" not in volumes(first)
-    first.sh("systemctl start secret; mountpoint /srv/secret")
+    first.sh("systemctl start left; mountpoint /srv/secret")
 
 
 SCENARIOS = (

@@ -135,7 +135,9 @@ def test_a_replicated_disk_has_no_helpers():
 
 
 def test_a_helper_of_one_mount_does_not_excuse_the_device_of_another():
-    storage = storage_of(graph(*LVM, *chain(APP, "b.mount", BY_UUID)))
+    quota = "systemd-quotacheck.service"
+    with_quota = [f"b.mount pulls {quota}", f"b.mount before {quota}", f"{FSCK} before {quota}"]
+    storage = storage_of(graph(*LUKS, *chain(APP, "b.mount", BY_UUID), *with_quota))
     assert storage.devices == ["/dev/disk/by-uuid/1", "/dev/sdb"]
 
 
