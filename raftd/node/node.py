@@ -64,6 +64,7 @@ from raftd.node.requests.reads import Reads
 from raftd.node.requests.writes import Writes
 from raftd.node.saver import Saver
 from raftd.node.sessions.expiry import Expiry
+from raftd.node.sessions.handovers import Handovers
 from raftd.node.sessions.renewals import Renewals
 from raftd.raft.changes import Change
 from raftd.raft.log import EntryType
@@ -140,6 +141,7 @@ class Node:
         self.renewals = Renewals(core, self.applier, self.reads, self.peers, self.lag)
         self.leases = Leases(core, self.applier, self.reads, self.writes, self.peers, self.renewals)
         self._expiry = Expiry(core, self.applier, self.renewals, self.leases.append)
+        self.handovers = Handovers(core, self.peers, self.reads, self.writes)
 
         self.members = Members(core, self.peers, self.renewals)
         self.keys = Keys(core, network, self.peers, self.members, self.shared_settings())
@@ -177,6 +179,7 @@ class Node:
             self.members,
             self.reseeding,
             self._events,
+            self.handovers,
         )
         self.exchange = Exchange(core, self.peers, self.snapshots, answers)
         self._loop = Loop(

@@ -160,9 +160,27 @@ class TransferResponse(msgspec.Struct, frozen=True, tag="transfer!"):
     leader: Name
 
 
+class Handover(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A request about a unit whose lock the sender's `lease` has (raftd.node.sessions.handovers).
+
+    ask         Confirm that your host can take over. A drained host needs `allow_drained`.
+    release     Record `reason` for the move, and revoke the lease.
+    """
+
+    action: Literal["ask", "release"]
+    unit: str
+    lease: Counter
+    reason: str = ""
+    allow_drained: bool = False
+
+
+HandoverResult = Literal["yes", "no", "held"]
+"""With "held", the request is refused because an administrator has requested maintenance mode."""
+
+
 class ReportRequest(msgspec.Struct, frozen=True, tag="report?", omit_defaults=True):
-    """Ask a node for a report about itself, or for its `events`. raftd 0.1 ignores the fields,
-    and 0.3.0 the last three."""
+    """Ask a node for a report about itself, or for its `events`. raftd 0.1 ignores all fields,
+    0.3.0 those after `events`, and 0.6.0 `handover`."""
 
     vitals: bool = False
     events: bool = False
@@ -172,6 +190,7 @@ class ReportRequest(msgspec.Struct, frozen=True, tag="report?", omit_defaults=Tr
     """Filler that makes a probe large."""
     is_slow: bool = False
     """Set by a follower whose leader responds or commits slowly."""
+    handover: Handover | None = None
 
 
 class ReportResponse(msgspec.Struct, frozen=True, tag="report!", omit_defaults=True):
@@ -179,6 +198,7 @@ class ReportResponse(msgspec.Struct, frozen=True, tag="report!", omit_defaults=T
 
     report: bytes
     events: bytes = b""
+    handover: HandoverResult = "no"
 
 
 class FetchRequest(msgspec.Struct, frozen=True, tag="fetch?"):

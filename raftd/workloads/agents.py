@@ -111,6 +111,8 @@ class Report(NamedTuple):
     """The node whose hold from before a restore or recovery keeps this host from starting."""
     version: str = ""
     """The version of raftd that the agent runs. Empty for 0.5.0 and earlier."""
+    mounts: tuple[str, ...] = ()
+    """The set's mounts, including those that do not start with it. Empty for 0.6.0 and earlier."""
 
     @property
     def control_of(self) -> dict[str, str]:

@@ -27,7 +27,7 @@ PREFERENCES = "raftd/preferences/"
 
 # The name of a node follows these.
 DRAINED = "raftd/drained/"
-"""If the key exists, the node should run no units."""
+"""If the key exists, the node should run no units. The value is empty or DRAIN_REQUESTED."""
 BOOTS = "raftd/boots/"
 ETCD_MEMBERS = "raftd/etcd/members/"
 ETCD_PORTS = "raftd/etcd/ports/"
@@ -42,6 +42,9 @@ CLIENTS = "raftd/clients/"
 TOKENS = "raftd/etcd/tokens/"
 ETCD_EXPORTED = "raftd/etcd/exported"
 REBOOT = "raftd/reboot"
+
+DRAIN_REQUESTED = "requested"
+"""The node was drained while it could not be reached, and has yet to save that state itself."""
 
 
 def place_of(unit: str, lease: int) -> str:

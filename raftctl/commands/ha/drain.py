@@ -8,10 +8,13 @@ from contextlib import suppress
 import click
 
 from raftctl.commands.ha import drain_strict
+from raftctl.commands.ha.eviction import HELD, NO_STANDBY, Eviction
+from raftctl.diagnosis.contact import Contact
 from raftctl.diagnosis.lost_addresses import LostAddresses
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.completion import complete_members
 from raftctl.parsing.options import Command, pass_session
+from raftd.client import calls
 from raftd.client.protocol import KV, NODE
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -19,7 +22,7 @@ from raftd.ha.base.text import clean
 from raftd.ha.cluster import encoding, survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.survey import Survey
-from raftd.workloads.keys import DRAINED
+from raftd.workloads.keys import DRAIN_REQUESTED, DRAINED
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 
@@ -54,15 +57,19 @@ def drain(session: CommandSession, name: str | None, force: bool, strict: bool) 
     is 6 if a service stays on the node, if it does not run or fails its health check on its new
     host, or if the quorum or a replicated disk needs the node. The node stays drained, so you can
     fix the cause and repeat the command.
+
+    If the node is running but the leader cannot reach it, the command closes the leases of its
+    services, which makes the node's host stop them. It refuses, with exit status 6, if one of these
+    services has mounts but no fencing.
     """
     before: dict[str, list[Candidate]] = {}
     with suppress(Failure):  # a service may already have moved when the node responds
         before = survey.units(session, stale=True)
     lost = LostAddresses(session, before)
-    who = _call(session, "Drain", name, {"force": True} if force else {})
+    who, eviction = _drain_node(session, name, before, force=force)
     if not session.json:
         session.printer.lines([clean(f"{who} is drained: it is not the leader")])
-    units = _move_units(session, who, before)
+    units = _move_units(session, who, before, eviction)
     for unit, each in units:
         lost.warn(unit, who, each.node)
     reasons: list[str] = []
@@ -76,7 +83,7 @@ def drain(session: CommandSession, name: str | None, force: bool, strict: bool) 
     for unit, each in () if session.json else units:
         message = f"{unit} {each.state} on {each.node}"
         if each.node == who:
-            why = "it is in maintenance mode" if each.status.is_held else "no other node can run it"
+            why = eviction.staying.get(unit, HELD if each.status.is_held else NO_STANDBY)
             message = f"{unit} stays on {who}, because {why}"
         session.printer.lines([clean(message)])
     if reasons:
@@ -88,8 +95,35 @@ def drain(session: CommandSession, name: str | None, force: bool, strict: bool) 
         session.printer.lines([clean(f"{who} is safe to stop")])
 
 
+def _drain_node(
+    session: CommandSession, name: str | None, before: dict[str, list[Candidate]], *, force: bool
+) -> tuple[str, Eviction]:
+    """Drain the node, or leave a request for a node that the leader cannot reach. Return the node's
+    name, and the eviction for its services."""
+    if name is not None and before:
+        eviction = Eviction(session, name)
+        contact = eviction.fetch_contact()
+        holders = [queue[0] for queue in before.values()]
+        renews = any(holder.node == name and holder.status.is_running for holder in holders)
+        if contact.is_partitioned(name) or (renews and contact.misses_requests(name)):
+            cluster = Survey(session)
+            eviction.plan(cluster, cluster.units)  # any refusal must precede the first change
+            if name not in cluster.drained:
+                _put_key(session, name, DRAIN_REQUESTED)
+            return name, eviction
+    who = _call(session, "Drain", name, {"force": True} if force else {})
+    if survey.units(session, stale=True):
+        # The node also writes this key, but slightly later, and older releases do not write it.
+        _put_key(session, who, "")
+    return who, Eviction(session, who)
+
+
+def _put_key(session: CommandSession, who: str, value: str) -> None:
+    survey.do(session, calls.put(f"{DRAINED}{who}", value, None))
+
+
 def _move_units(
-    session: CommandSession, who: str, before: dict[str, list[Candidate]]
+    session: CommandSession, who: str, before: dict[str, list[Candidate]], eviction: Eviction
 ) -> list[tuple[str, Candidate]]:
     """Wait until other nodes have taken over the services of the node `who`.
 
@@ -97,15 +131,15 @@ def _move_units(
     """
     if not survey.units(session, stale=True):
         return []  # a cluster without elected services can be drained even without a quorum
-    # The node also writes this key, but slightly later, and older releases do not write it.
-    key = {"key": _key(who), "value": "", "timeout_ms": session.timeout_ms}
-    session.call(f"{KV}.Put", key, changes=True)
     queues = [*before.items(), *Survey(session).units.items()]
     had = [*dict.fromkeys(unit for unit, each in queues if each[0].node == who)]
 
     def holders(found: Survey) -> list[tuple[str, Candidate]] | None:
         now = [(unit, found.units[unit][0]) for unit in had if unit in found.units]
+        eviction.poll(found, had)
         for unit, each in now:
+            if unit in eviction.staying:
+                continue
             if not found.stays(unit) if each.node == who else each.status is Status.WAITS:
                 return None  # the switchover is still in progress
         return now
@@ -122,7 +156,11 @@ def undrain(session: CommandSession, name: str | None) -> None:
     The node is eligible again to become the leader and to run elected services. NAME defaults to
     the local node.
     """
-    who = _call(session, "Undrain", name, {})
+    is_only_requested = below(session, DRAINED, {"stale": True}).get(name or "") == DRAIN_REQUESTED
+    if name is not None and is_only_requested and Contact(session).misses_requests(name):
+        who = name
+    else:
+        who = _call(session, "Undrain", name, {})
     if who in below(session, DRAINED, {"stale": True}):
         key = {"key": _key(who), "timeout_ms": session.timeout_ms}
         try:

@@ -10,6 +10,7 @@ from collections.abc import Callable
 
 import click
 
+from raftctl.diagnosis.contact import Contact
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.completion import complete_units
 from raftctl.parsing.options import Command, pass_session
@@ -51,6 +52,8 @@ def hold(session: CommandSession, unit: str) -> None:
     finally:
         is_withdrawn = asked.step == ASKED and _replace(session, name, asked, None)
     if found is None or is_withdrawn:
+        if reason := Contact(session).why_unconfirmed(asked.node):
+            refuse(f"{name} is not held, because {reason}: run `raftctl doctor` for advice")
         message = (
             f"{name} is not held, because {asked.node} did not confirm the request. If its agent"
             f" predates an upgrade, run `systemctl reload {service_for(name)}` there"

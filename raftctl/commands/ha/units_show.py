@@ -9,6 +9,7 @@ import click
 
 from raftctl.commands.ha import units_prefer
 from raftctl.diagnosis import failback
+from raftctl.diagnosis.contact import Contact
 from raftctl.output import table
 from raftctl.output.command_session import CommandSession
 from raftctl.output.table import Cell, Column
@@ -58,6 +59,8 @@ def show(session: CommandSession, unit: str) -> None:
     try:
         cluster = Survey(session)
         candidates, preference = cluster.units.get(name, ()), cluster.preference(name)
+        if candidates:
+            hints += Contact(session).hints(name, candidates[0].node)
         hints += failback.hints(name, cluster)
         found["preference"] = units_prefer.as_json(preference)
         found["hosts"] = [{"node": each.node, "state": each.state} for each in candidates]

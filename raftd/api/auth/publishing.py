@@ -6,7 +6,8 @@
     raftd/etcd/members/NODE   the URLs of its etcd port, if it has one: see endpoints.py
 
 A drain needs no quorum. Its key is written once a quorum is available. The leader deletes the key
-after the node has been removed.
+after the node has been removed. For a node that cannot be reached, `raftctl drain` writes the key
+with the value DRAIN_REQUESTED, and the node drains itself when it sees that value.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from raftd.api.kv.endpoints import MEMBERS
 from raftd.api.kv.store import Store
 from raftd.errors import CallFailed
 from raftd.node.node import Node
+from raftd.state_machine.kv.queries import Item
 from raftd.workloads import keys
 
 DRAINED, BOOTS = keys.DRAINED.encode(), keys.BOOTS.encode()
@@ -36,7 +38,7 @@ async def publish_node(
     while True:
         drained = node.core.disk.standing.drained
         try:
-            await set_key(store, DRAINED + name, b"" if drained else None, stale=is_routine)
+            await _publish_drain(node, store, stale=is_routine)
             await set_key(store, MEMBERS + name, urls, stale=True)
             if boot and (await _has_keys(store, keys.JOBS) or await _has_keys(store, keys.AGENTS)):
                 await set_key(store, BOOTS + name, boot, stale=False)
@@ -55,6 +57,21 @@ async def publish_node(
         is_routine = pause.cancelled_caught
 
 
+async def _publish_drain(node: Node, store: Store, *, stale: bool) -> None:
+    """Follow a request to drain this node, and make the key match the node's state."""
+    key = DRAINED + node.name.encode()
+    item = await store.get(key, stale=stale, caller=DAEMON, timeout=TIMEOUT)
+    if stale and _is_request(item):  # an undrain may have withdrawn the request
+        item = await store.get(key, caller=DAEMON, timeout=TIMEOUT)
+    if _is_request(item):
+        await node.drain(None, drained=True, force=True, timeout=TIMEOUT)
+    await _replace(store, key, item, b"" if node.core.disk.standing.drained else None)
+
+
+def _is_request(item: Item | None) -> bool:
+    return item is not None and item.value == keys.DRAIN_REQUESTED.encode()
+
+
 async def _has_keys(store: Store, prefix: str) -> bool:
     return bool((await store.range(prefix.encode(), limit=1, caller=DAEMON, timeout=TIMEOUT)).items)
 
@@ -62,6 +79,10 @@ async def _has_keys(store: Store, prefix: str) -> bool:
 async def set_key(store: Store, key: bytes, value: bytes | None, *, stale: bool) -> None:
     """Set the key unless it already has this value. None deletes the key."""
     item = await store.get(key, stale=stale, caller=DAEMON, timeout=TIMEOUT)
+    await _replace(store, key, item, value)
+
+
+async def _replace(store: Store, key: bytes, item: Item | None, value: bytes | None) -> None:
     if value is None and item is not None:
         await store.delete(key, caller=DAEMON, timeout=TIMEOUT)
     elif value is not None and (item is None or item.value != value):

@@ -31,10 +31,11 @@ from raftd.api.leases.sessions import Session
 from raftd.errors import Busy, CallFailed, NoQuorum, OutcomeUnknown
 from raftd.node.node import Node
 from raftd.state_machine.kv import queries
-from raftd.state_machine.kv.commands import Compare, Delete, Get, Put, Txn
+from raftd.state_machine.kv.commands import MAX_REASON, Compare, Delete, Get, Put, Txn
 from raftd.state_machine.kv.locks import MAX_HOLDERS, key_of, value_of
 from raftd.state_machine.kv.queries import Claim, Claims
 from raftd.state_machine.kv.transactions import MAX_KEY_BYTES
+from raftd.wire.client_messages import HandoverResult
 from raftd.workloads.keys import UNITS
 from raftd.workloads.status import Status
 
@@ -157,6 +158,22 @@ class Locks:
         )
         return found.claims
 
+    async def find_standby(
+        self, unit: str, lease: int, *, allow_drained: bool, caller: Caller, timeout: float
+    ) -> str | None:
+        """Return a member that confirms that it can take the unit over from the lease, or None."""
+        _check_handover(unit, lease, caller)
+        return await self._node.handovers.find_standby(
+            unit, lease, allow_drained=allow_drained, timeout=timeout
+        )
+
+    async def hand_over(
+        self, unit: str, lease: int, reason: str, *, caller: Caller, timeout: float
+    ) -> HandoverResult:
+        """Revoke the lease of a unit's holder through another member. Raises CallFailed."""
+        _check_handover(unit, lease, caller)
+        return await self._node.handovers.release(unit, lease, reason[:MAX_REASON], timeout)
+
     async def _join(self, lock: bytes, session: Session, value: bytes, caller: Caller) -> int:
         """Put the session's key, unless it exists. Returns the revision that created it."""
         key = key_of(lock, session.id)
@@ -186,6 +203,12 @@ class Locks:
             del queue.sessions[session]
             if not queue.sessions:
                 self._queues.pop(lock).stop()
+
+
+def _check_handover(unit: str, lease: int, caller: Caller) -> None:
+    check(caller, Action.ADMINISTER)
+    within("unit", len(unit.encode()), 1, MAX_NAME_BYTES - len(UNITS))
+    within("lease", lease)
 
 
 def _status(claim: Claim) -> Status:

@@ -26,6 +26,7 @@ The other modules fall into these groups:
   report.
 * **Placement.** `maintenance_mode` keeps a set on its host, and `failback` brings it back.
   `flapping` slows down the moves that a health check causes. `remote_hold` outlasts a restore.
+  `isolation` gives up a failing set although the local node cannot write.
 * **Settings.** `valid_settings` keeps the last valid settings when the file becomes invalid.
 
 raftd.ha.local starts and stops the units. raftd.workloads defines the records in the store, and

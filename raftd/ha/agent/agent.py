@@ -92,6 +92,15 @@ class Agent:
         """The reload has waited for a notify command, and must not clear its failure."""
         if self.fences or self.tenure.is_fenced:
             host.raise_priority()
+        queue.limit_calls(self.tenure.prepare_call, self._during_call)
+
+    def _during_call(self) -> float:
+        """Keep the lease and the health check going while a call waits for the node. Without a
+        leader, the agent spends most of its time in calls. Return when to repeat this."""
+        interval_s = self.tenure.keep_alive()
+        if self.state is State.RUNNING and self._check is not None and self.tenure.is_fresh:
+            self._check.poll()
+        return interval_s
 
     @property
     def is_running(self) -> bool:

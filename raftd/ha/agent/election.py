@@ -14,6 +14,7 @@ from raftd.ha.agent import flapping
 from raftd.ha.agent.agent import POLL_S, Agent
 from raftd.ha.agent.failback import Failback
 from raftd.ha.agent.holder import HolderStates
+from raftd.ha.agent.isolation import CANNOT_WRITE, START_S
 from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.agent.standby_recovery import StandbyRecovery
 from raftd.ha.agent.states import URGENT, Event, Interrupt, State
@@ -196,6 +197,7 @@ class Election:
         agent, tenure, place = self._agent, self._tenure, self._place
         failback, recovery = Failback(agent.queue, self._host), StandbyRecovery(agent)
         before = None
+        placed_by = self._host.now() + START_S
         while True:
             if (lost := tenure.renew()) is not None:
                 raise Interrupt(Event.LOST, f"lost its place in the queue: {lost.reason}")
@@ -219,8 +221,19 @@ class Election:
                 before = place.waiting
                 self._host.report_status(self._describe_holder())
             agent.reload_if_requested()
+            self._leave_if_unplaced(placed_by)
             recovery.poll(place)
             self._stand_by(failback)
+
+    def _leave_if_unplaced(self, placed_by: float) -> None:
+        """Give up a resumed lease that blocks a standby. A node that cannot write renews the lease
+        of a former holder, but cannot confirm its lock to the new agent process."""
+        is_unplaced = self._place.waiting is None and self._host.now() >= placed_by
+        if not is_unplaced or self._tenure.may_be_running:
+            return
+        isolation = self._holder.isolation
+        if isolation.is_isolated() and isolation.poll_standby():
+            raise Interrupt(Event.LOST, "releasing the lock: this node cannot write", CANNOT_WRITE)
 
     def _accept_lock(self) -> Event:
         if self._tenure.is_stopping:  # otherwise, the agent's own kill would count as a failure

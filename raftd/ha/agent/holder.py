@@ -5,6 +5,7 @@ The method of each state returns the event that ends the state, or raises Interr
 
 from __future__ import annotations
 
+import math
 from contextlib import suppress
 
 from raftd.client.values import Compare, Delete
@@ -14,6 +15,7 @@ from raftd.ha.agent.agent import POLL_S, Agent
 from raftd.ha.agent.clearance import Clearance
 from raftd.ha.agent.decisions import has_standby
 from raftd.ha.agent.holder_health import HolderHealth
+from raftd.ha.agent.isolation import CANNOT_WRITE, START_S, Isolation
 from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.agent.states import FAILURES, Event, Interrupt, State
 from raftd.ha.local.crashes import Crashes
@@ -64,6 +66,9 @@ class HolderStates:
         self.is_flap = False
         """The health check has ended this period after the set had been available."""
         self._crashes = Crashes(agent.crash_limit, agent.host)
+        self.isolation = Isolation(agent)
+        self._start_by = math.inf
+        """The time by which the set should have left the state CLAIMING."""
 
     @property
     def _place(self) -> QueuePlace:
@@ -80,6 +85,7 @@ class HolderStates:
         """Wait until this host is eligible and has all locks. Arm the fence and open the guard."""
         agent = self._agent
         self._uses_preferences = not self._tenure.may_be_running
+        self._start_by = self._host.now() + START_S
         self._poll()
         self._clearance.obtain()
         self._record_holder()
@@ -227,10 +233,17 @@ class HolderStates:
             self._host.report_status(f"{why}: not retrying on this host for {delay_s:g} s")
         # When the host shuts down, systemd may stop the set just before the agent.
         is_shut_down = why.event is Event.FAILED and self._host.must_exit
-        if why.reason and self._up_since is not None:
-            with suppress(CallFailed):
-                reason = AGENT_STOPPED if is_shut_down else why.reason
-                self._queue.record_stop(self._place, reason)
+        if why.reason:
+            self._record_stop(AGENT_STOPPED if is_shut_down else why.reason)
+
+    def _record_stop(self, reason: str) -> None:
+        if self._up_since is None:
+            self.isolation.release("")
+            return
+        try:
+            self._queue.record_stop(self._place, reason)
+        except CallFailed:
+            self.isolation.release(reason)
 
     # ---- in all states with the lock
 
@@ -272,7 +285,11 @@ class HolderStates:
             agent.report(self._failure or self._health.pending_failure)
         self._check_lease()
         is_healthy = agent.state is State.RUNNING and place.status is Status.RUNS
-        if not is_healthy or self._failure or agent.poll_requests(place):
+        if not self._why_not_serving:
+            self.isolation.reset()
+        if self._why_not_serving and self.isolation.is_isolated():
+            self._leave_in_isolation()
+        elif not is_healthy or self._failure or agent.poll_requests(place):
             self._handle_requests(queue_status, is_healthy=is_healthy)
         self._host.turns.release(MOVE)
 
@@ -292,16 +309,43 @@ class HolderStates:
         is_running = self._agent.state is State.RUNNING
         return self._crashes.failure or (self._blockers.failure if is_running else "")
 
+    @property
+    def _failure_event(self) -> Event:
+        return Event.CRASHED if self._crashes.failure else Event.FAILED
+
     def _leave_if_failing(self) -> None:
         """Fail over if the set is failing and a standby is eligible. Without such a standby, a
         failing set is better than none, so it stays."""
         if failure := self._failure:
             queue = self._queue.candidates()
-            event = Event.CRASHED if self._crashes.failure else Event.FAILED
+            event = self._failure_event
             excluded = self._queue.drained() if event is Event.CRASHED else ()
             if has_standby(queue, Status.WAITS, excluded):
                 raise Interrupt(event, f"{self._name} {failure}", failure)
             self._host.debug(f"keeping the set without an eligible standby: {failure}", "failure")
+
+    @property
+    def _why_not_serving(self) -> str:
+        """Why this host has the lock but does not serve the set, or an empty string."""
+        agent = self._agent
+        if agent.state is State.CLAIMING:
+            is_late = self._host.now() >= self._start_by
+            return CANNOT_WRITE if is_late and not agent.is_running else ""
+        return self._failure or (Status.AILING if self._health.is_ailing else "")
+
+    def _leave_in_isolation(self) -> None:
+        """Fail over if a standby confirms that it can take over. The local state is no evidence."""
+        self._check_lease()
+        standby = self.isolation.poll_standby(allow_drained=not self._crashes.failure)
+        reason = self._why_not_serving  # the check may have passed during the call
+        if standby is None or not reason:
+            return
+        self._host.log(f"<4>this node cannot write, but {standby} confirms that it can take over")
+        self._health.stop_if_hung()
+        if self._failure:
+            raise Interrupt(self._failure_event, f"{self._name} {reason}", reason)
+        message = f"releasing the lock: this host leaves {self._name} to a standby"
+        raise Interrupt(Event.YIELDED, message, reason)
 
     def _poll_fence(self) -> None:
         if self._tenure.arm() and self._files.watchdog_daemon_is_stopping():

@@ -62,6 +62,10 @@ class _RollCall(_QuickCall[T]):
     wait_s = 0.5
 
 
+class _PeerCall(Call[T]):
+    """A call that other members carry out. Its success does not show that this node can write."""
+
+
 class Queue:
     """The agent's calls to its node for one elected unit. All methods raise CallFailed."""
 
@@ -73,6 +77,8 @@ class Queue:
         self.unit = unit
         self.node = ""
         """The name of this host's node, once `own` has found it."""
+        self.has_failed_write = False
+        """Whether the most recent write has failed."""
         self.limit_calls(lambda: TIMEOUT_S, None)
         self.observe_calls(lambda *_: None)
 
@@ -170,7 +176,10 @@ class Queue:
         return str(self._do(_QuickCall(f"{NODE}.GetStatus", {}, dict))["status"]["cluster_id"])
 
     def write(self, *operations: Put | Delete, only_if: Sequence[Compare] = ()) -> bool:
-        return self._do(calls.txn(Txn(only_if, operations))).succeeded
+        self.has_failed_write = True
+        outcome = self._do(calls.txn(Txn(only_if, operations)))
+        self.has_failed_write = False
+        return outcome.succeeded
 
     def grant(self, ttl_s: float) -> int:
         return self._do(calls.grant(ttl_s)).id
@@ -178,10 +187,21 @@ class Queue:
     def revoke(self, lease: int) -> None:
         self._do(calls.revoke(lease))
 
+    def find_standby(self, lease: int, *, allow_drained: bool) -> str | None:
+        """Return another member that confirms that it can take the set over, or None."""
+        parameters = {"unit": self.unit, "lease": lease, "allow_drained": allow_drained}
+        node: str | None = self._do(_PeerCall(f"{LEASES}.FindStandby", parameters, dict))["node"]
+        return node
+
+    def hand_over(self, lease: int, reason: str) -> str:
+        """Revoke the lease through another member, and return the `result` of that call."""
+        parameters = {"unit": self.unit, "lease": lease, "reason": reason}
+        return str(self._do(_PeerCall(f"{LEASES}.HandOver", parameters, dict))["result"])
+
     def _do(self, call: Call[T]) -> T:
         key = a2b_base64(call.parameters.get("key") or call.parameters.get("prefix") or "")
         name = f"{call.method.rpartition('.')[2]} {key.decode(errors='replace')}".strip()
-        is_local = call.parameters.get("stale") or isinstance(call, _QuickCall)
+        is_local = call.parameters.get("stale") or isinstance(call, _QuickCall | _PeerCall)
         request = self._pool.do(call, self._timeout_s(), self._meanwhile)
         return self._run(name, request, needs_quorum=not is_local)
 

@@ -111,6 +111,7 @@ class Reporting:
             unprotected=runner.external.problems,
             kills_slices=True,
             disks=tuple(disks_in(runner.members)),
+            mounts=tuple(sorted(name for name in runner.units if name.endswith(".mount"))),
             checks_disks=True,
             foreign_disks=tuple(sorted(blockers.foreign_disks)),
             **self._inspection.poll(_PHASES[state], runner),

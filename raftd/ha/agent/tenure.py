@@ -71,7 +71,6 @@ class Tenure:
         if self.hold:
             self._apply(Change.HOLD_BEGUN)
         self.update_members([each.name for each in files.members()])
-        queue.limit_calls(self._prepare_call, self.keep_alive)
 
     @property
     def has_lock(self) -> bool:
@@ -385,7 +384,7 @@ class Tenure:
     def _time_left_s(self, margin_s: float) -> float:
         return math.inf if self.hold else self.until - margin_s - self._host.now()
 
-    def _prepare_call(self) -> float:
+    def prepare_call(self) -> float:
         """Feed the watchdog, and return the timeout of the next call to the node. `keep_alive` runs
         during all calls, except the one that opens the session."""
         self.feed()

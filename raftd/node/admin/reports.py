@@ -93,6 +93,8 @@ class NodeReport(msgspec.Struct, frozen=True):
     data_lost: bool = False
     """Whether the node runs on data files that were deleted. 0.5.0 lacks this field."""
     restore_wait_ms: int = 0
+    handovers: bool = False
+    """Whether the node supports raftd.node.sessions.handovers. 0.6.0 lacks this field."""
 
     @property
     def rank(self) -> int:

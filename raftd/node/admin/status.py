@@ -147,6 +147,7 @@ class Status:
             grace_ms=int(self._voter.grace_left * 1000),
             data_lost=self._health.data_lost,
             restore_wait_ms=self._leases.restore_wait_ms(),
+            handovers=True,
         )
 
     def _now_ms(self) -> int:

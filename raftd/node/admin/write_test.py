@@ -18,7 +18,7 @@ from raftd.state_machine.kv.commands import Delete, encode
 
 OUTAGE_S = 5.0
 """The status reports that this node cannot write after this many seconds without progress."""
-_KEY = b"raftd/write-test"
+TEST_WRITE = Delete(b"raftd/write-test")
 
 
 class WriteTest:
@@ -46,5 +46,5 @@ class WriteTest:
 
     async def _write(self) -> None:
         with suppress(CallFailed):
-            await self._writes.propose(encode(Delete(_KEY)), uid=os.geteuid(), timeout=OUTAGE_S)
+            await self._writes.propose(encode(TEST_WRITE), uid=os.geteuid(), timeout=OUTAGE_S)
         self._ended.set()

@@ -15,6 +15,7 @@ from raftd.node.events.gathering import Gathering
 from raftd.node.requests.forwarding import Forwarding
 from raftd.node.requests.leases import Leases
 from raftd.node.requests.reads import Reads
+from raftd.node.sessions.handovers import Handovers
 from raftd.node.sessions.renewals import Renewals
 from raftd.scheduler.future import Future
 from raftd.wire.client_messages import (
@@ -50,6 +51,7 @@ class Dispatcher:
         members: Members,
         reseeding: Reseeding,
         events: Gathering,
+        handovers: Handovers,
     ) -> None:
         self._forwarding = forwarding
         self._reads = reads
@@ -61,6 +63,7 @@ class Dispatcher:
         self._members = members
         self._reseeding = reseeding
         self._events = events
+        self._handovers = handovers
         self._waiting = 0
 
     def answer(self, sender: str, message: ClientMessage) -> Future[Any]:
@@ -108,6 +111,8 @@ class Dispatcher:
         return future
 
     def _report(self, sender: str, request: ReportRequest) -> Future[ReportResponse]:
+        if request.handover is not None:
+            return self._handovers.handle(sender, request.handover)
         if request.is_slow:
             self._degradation.suspect(sender)
         return self._events.handle() if request.events else self._status.handle_report(request)
@@ -117,5 +122,5 @@ def _is_always_admitted(message: ClientMessage) -> bool:
     """Return whether the request never waits, or its sender has only a few of its kind in flight,
     whatever its clients do."""
     if isinstance(message, ReportRequest):
-        return not message.vitals
+        return not message.vitals and message.handover is None
     return isinstance(message, (ForwardRequest, ReadIndexRequest, SessionsRequest))

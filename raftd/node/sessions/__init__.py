@@ -20,4 +20,6 @@ as overdue, or it refuses the renewal. Terms play no part, so any later leader c
 A voter forgets its notes when it restarts, and a new voter has none. voter.py explains how it makes
 up for that, and evidence.py how a lease expires although a voter keeps restarting. voter_changes.py
 prepares the holders for a change of voters. tests/simulation/model checks these rules with spin.
+
+A node that only makes outgoing calls keeps its leases too. handovers.py lets it pass a lock on.
 """

@@ -59,6 +59,24 @@ class Leases:
         )
         return {"claims": [*map(_fields, found)]}
 
+    async def find_standby(
+        self, call: Call, unit: str, lease: int, allow_drained: bool | None, timeout_ms: int | None
+    ) -> Reply:
+        timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
+        node = await self._locks.find_standby(
+            unit, lease, allow_drained=allow_drained is True, caller=call.caller, timeout=timeout
+        )
+        return {"node": node}
+
+    async def hand_over(
+        self, call: Call, unit: str, lease: int, reason: str, timeout_ms: int | None
+    ) -> Reply:
+        timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
+        result = await self._locks.hand_over(
+            unit, lease, reason, caller=call.caller, timeout=timeout
+        )
+        return {"result": result}
+
     async def session(
         self,
         call: Call,

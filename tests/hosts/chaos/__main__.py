@@ -32,6 +32,7 @@ from tests.hosts.chaos.actions import ACTIONS, troubles
 from tests.hosts.chaos.explanations import FAULTS, check_explanation
 from tests.hosts.chaos.failover import check_healing
 from tests.hosts.chaos.lab import Lab
+from tests.hosts.chaos.one_way import check_one_way_partition
 from tests.hosts.chaos.properties import Violation
 from tests.hosts.chaos.rounds import SHORTEST_ROUND_S, play
 from tests.hosts.chaos.routine import setups, tasks
@@ -44,6 +45,8 @@ from tests.hosts.package.machine import Failed
 
 JOURNALS = Path("build/chaos")
 EARLIER_HOST = "node3"
+ONE_WAY_ROUNDS = 10
+"""A one-way partition is checked after the first round, and then at this interval."""
 
 
 def parse() -> argparse.Namespace:
@@ -121,6 +124,8 @@ def run(lab: Lab, options: argparse.Namespace) -> str:
             count += len(names)
             if (minutes := (time.monotonic() - start) / 60) >= options.minutes:
                 break
+            if number % ONE_WAY_ROUNDS == 1:
+                check_one_way_partition(lab, random.Random(f"one-way {options.seed} {number}"))
             if number % 2:
                 fault = FAULTS[(options.seed + number // 2) % len(FAULTS)]
                 check_explanation(lab, random.Random(f"explain {options.seed} {number}"), fault)
@@ -128,7 +133,8 @@ def run(lab: Lab, options: argparse.Namespace) -> str:
         f"{count} actions in {minutes:.1f} minutes; the slowest recovery took"
         f" {lab.longest_recovery_s:.0f} s; the status was checked {lab.outages_reported} times"
         f" during outages; {lab.resets} resets by the watchdog; {lab.takeovers} takeovers by the"
-        f" NEXT host; {lab.healings} takeovers by a broken standby; {lab.explained} explanations"
+        f" NEXT host; {lab.healings} takeovers by a broken standby; {lab.explained} explanations;"
+        f" {lab.one_way_partitions} checks of a one-way partition"
     )
 
 

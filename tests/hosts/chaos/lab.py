@@ -63,6 +63,7 @@ class Lab:
         """How many broken standbys took over."""
         self.explained = 0
         """How many explanations were compared with their faults."""
+        self.one_way_partitions = 0
         self.packages = dict.fromkeys(hosts, "/shared/raftd.deb")
         """The package that each host has installed."""
         self.tolerated = set(LINGERING)
@@ -116,6 +117,10 @@ class Lab:
             self._is_over.set()
 
     # ---- for the actions
+
+    def upgraded_hosts(self) -> list[str]:
+        """Return the hosts that do not run an earlier release."""
+        return [node for node, package in self.packages.items() if package.endswith("/raftd.deb")]
 
     def note(self, text: str) -> None:
         self.steps.append(f"{time.strftime('%H:%M:%S')} {text}")

@@ -19,6 +19,7 @@
 9. Truthful: after a single fault, `raftctl explain` reports the host and the cause of that fault,
    and the outage that the client saw (explanations.py).
 10. No finding about the setup appears without a matching fault (false_alarms.py).
+11. A holder that cannot be called gives up exactly the sets that should move (one_way.py).
 
 For 2 and 3, a service that is frozen, or that a trouble may block, counts only if it has a check.
 """

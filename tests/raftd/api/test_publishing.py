@@ -56,3 +56,17 @@ async def test_a_boot_is_written_only_if_there_are_jobs(autojump_clock, tmp_path
         await Store(leader.node).put(b"raftd/jobs/a", b"", **AS_DAEMON)
         start(leader, b"second")
         assert await values(leader, b"raftd/boots/", 1) == [b"second"]
+
+
+async def test_a_node_follows_a_drain_from_the_time_of_a_partition(autojump_clock, tmp_path):
+    async with running(tmp_path, raft=CALM) as cluster:
+        leader = await cluster.leader()
+        host, _ = await cluster.followers()
+        key = f"raftd/drained/{host.name}".encode()
+        start(host)
+        await trio.sleep(1)
+        cluster.network.isolate(host.name, cluster.names)
+        await Store(leader.node).put(key, b"requested", **AS_DAEMON)
+        cluster.network.heal()
+        assert await values(leader, key, POLL_INTERVAL + 1) == [b""]
+        assert host.node.report().drained

@@ -61,6 +61,8 @@ class Network:
         self.weather = weather
         self.handlers: dict[str, Handler] = {}
         self.cut: set[tuple[str, str]] = set()
+        self.blocked: set[tuple[str, str]] = set()
+        """(from, to) pairs whose requests are lost, as behind a stateful firewall."""
         self.addresses: dict[str, str] = {}
         """where a name's messages go, if not to itself"""
         self.dialled: dict[tuple[str, str], str] = {}
@@ -189,6 +191,8 @@ class Port:
 
     async def _deliver(self, peer: str, request: bytes) -> bytes | None:
         """What the peer answers."""
+        if (self._name, peer) in self._network.blocked:
+            return None
         await self._hop(self._name, peer)
         handler = self._network.handlers.get(self._network.addresses.get(peer, peer))
         return None if handler is None else await handler(request, None)

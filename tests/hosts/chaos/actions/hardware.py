@@ -51,8 +51,12 @@ def unplug_with_frozen_docker(this: Round) -> None:
 
 @action
 def partition(this: Round) -> None:
-    """A host hears nothing from one or both of the others. Clients still reach it."""
+    """A host cannot be called, or hears nothing from one or both of the others. Clients still
+    reach it."""
     node = this.host()
+    if this.pick((False, True)) and node in this.lab.upgraded_hosts():
+        block_calls(this, node)
+        return
     first, second = (each for each in ADDRESSES if each != node)
     others = this.pick(((first,), (second,), (first, second)))
     this.situation.cut |= {frozenset((node, other)) for other in others}
@@ -62,6 +66,17 @@ def partition(this: Round) -> None:
     nft = partial(this.lab.hosts[node].in_network, "nft")
     nft(f"table ip partition {{ {chain}; }}")
     this.host_repairs.append(partial(this.lab.step, f"{node}: hears all again"))
+    this.host_repairs.append(partial(nft, "flush ruleset"))
+
+
+def block_calls(this: Round, node: str) -> None:
+    """A firewall drops the calls of the other nodes, but lets the host call them."""
+    this.situation.cut |= {frozenset((node, other)) for other in ADDRESSES if other != node}
+    this.lab.step(f"{node}: cannot be called")
+    chain = "chain input { type filter hook input priority 0; tcp dport 7001 drop; }"
+    nft = partial(this.lab.hosts[node].in_network, "nft")
+    nft(f"table ip firewall {{ {chain}; }}")
+    this.host_repairs.append(partial(this.lab.step, f"{node}: can be called again"))
     this.host_repairs.append(partial(nft, "flush ruleset"))
 
 

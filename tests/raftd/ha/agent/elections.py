@@ -370,7 +370,12 @@ class Machine:
     def cut(self) -> None:
         self.world.nodes.cut(self.name, is_cut=True)
 
+    def block_calls(self, callers=NODES) -> None:
+        """Begin a one-way partition."""
+        self.world.nodes.block_calls(self.name, callers)
+
     def heal(self) -> None:
+        self.block_calls(())
         self.world.nodes.cut(self.name, is_cut=False)
 
     def power_off(self) -> None:

@@ -146,6 +146,12 @@ class Nodes:
         for each in self._cut:
             self.cluster.network.isolate(each, [*NODES])
 
+    def block_calls(self, name, callers):
+        """Drop the requests of exactly these callers to a node, which can still call them."""
+        network = self.cluster.network
+        network.blocked = {pair for pair in network.blocked if pair[1] != name}
+        network.blocked |= {(caller, name) for caller in callers}
+
     def deliver(self):
         while self.outbox:
             self.outbox.popleft()()
@@ -171,6 +177,7 @@ class Nodes:
             return (
                 name in self.streams,
                 name not in self._cut,
+                all(target != name for _, target in self.cluster.network.blocked),
                 self.cluster[name].node.applied_index,
                 name,
             )

@@ -244,6 +244,7 @@ def _usual_faults(world, machine, chance, *, holds=True):
         *[machine.cut, machine.kill_elect] * 2,
         *[toggle_hold] * 2 * holds,
         *[each.heal for each in world.machines.values()] * 2,
+        machine.block_calls,
         reboot,
         machine.reload_elect,
         prefer,

@@ -1,0 +1,128 @@
+"""`Eviction`: moves sets off a holder that the leader cannot reach, for `units move` and `drain`.
+
+Such a holder sees no request in the store, but may still renew its leases. Closing a lease makes
+the voters refuse the next renewal. The holder then stops the set, and the lock moves when the
+holder releases it or the lease expires. Deleting the holder's key or revoking its lease would let a
+standby start while the set is still running.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection
+from shlex import quote
+
+from raftctl.diagnosis.contact import Contact
+from raftd.client import calls
+from raftd.client.protocol import LEASES
+from raftd.client.values import Compare, Put, Txn
+from raftd.ha.base.failure import refuse
+from raftd.ha.cluster import survey
+from raftd.ha.cluster.keys import below
+from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.survey import Survey
+from raftd.workloads import agents, services
+from raftd.workloads.keys import HOLDS, SERVICES, place_of
+from raftd.workloads.status import Status
+
+CONTACT_S = 4.0
+"""How often a waiting command checks whether the holder has become unreachable."""
+HELD = "it is in maintenance mode"
+NO_STANDBY = "no other node can run it"
+
+
+class Eviction:
+    """Moves sets off `node`, to `target` or else to any standby. All methods raise Failure."""
+
+    def __init__(self, session: Session, node: str, target: str | None = None) -> None:
+        self._session = session
+        self._node = node
+        self._target = target
+        self._contact: Contact | None = None
+        self._contact_at = time.monotonic() + CONTACT_S
+        self._closed: set[int] = set()
+        self.staying: dict[str, str] = {}
+        """The sets that cannot leave the unreachable holder, each with the reason."""
+
+    def fetch_contact(self) -> Contact:
+        """Find out now whether the holder can be reached."""
+        self._contact = Contact(self._session)
+        self._contact_at = time.monotonic() + CONTACT_S
+        return self._contact
+
+    def plan(self, cluster: Survey, units: Collection[str]) -> list[str]:
+        """Return the units whose leases must be closed, and update `staying`. Refuse if one of
+        these leases cannot be closed safely. This changes nothing in the cluster."""
+        self.staying = {}
+        contact = self._contact
+        if contact is None or not contact.misses_requests(self._node):
+            return []
+        holds = below(self._session, HOLDS)
+        leaving = []
+        for unit in units:
+            holder = cluster.runs(unit)
+            if holder is None or holder.node != self._node or holder.lease in self._closed:
+                continue
+            if unit in holds or holder.status.is_held:
+                self.staying[unit] = HELD
+            elif self._can_move(cluster, unit, contact):
+                self._refuse_unfenced_mounts(cluster, unit)
+                leaving.append(unit)
+            else:
+                self.staying[unit] = NO_STANDBY
+        return leaving
+
+    def poll(self, cluster: Survey, units: Collection[str]) -> None:
+        """Close the leases of the units that only this can move. Call it while waiting."""
+        if time.monotonic() >= self._contact_at:
+            self.fetch_contact()
+        for unit in self.plan(cluster, units):
+            self._close(unit, cluster.units[unit][0].lease)
+
+    def _can_move(self, cluster: Survey, unit: str, contact: Contact) -> bool:
+        """Return whether an eligible standby would get the lock. A broken standby is not worth an
+        attempt, because the set could not return to the unreachable holder."""
+        holder, *standbys = cluster.units[unit]
+        if holder.status in {Status.STUCK, Status.PART}:
+            return False
+        for standby in standbys:
+            is_wanted = self._target in {None, standby.node} and standby.node not in cluster.drained
+            is_eligible = standby.status is Status.WAITS
+            if is_wanted and is_eligible and not contact.why_unconfirmed(standby.node):
+                return True
+        return False
+
+    def _refuse_unfenced_mounts(self, cluster: Survey, unit: str) -> None:
+        """Refuse if a file system could stay mounted, because an expiry waits for no unmount."""
+        node = self._node
+        reports = survey.reports(self._session, {unit: cluster.units[unit]})
+        holder_report = reports[unit, node]
+        if holder_report.fence == agents.FENCE_ON and holder_report.phase == agents.RUNNING:
+            return
+        mounts: set[str] = set()
+        for report in reports.values():  # the set may have grown since the holder's last report
+            mounts.update(report.mounts)
+            mounts.update(name for name in report.units if name.endswith((".mount", ".automount")))
+        if mounts:
+            risk = f"without fencing, {', '.join(sorted(mounts))} could stay mounted there"
+        elif not holder_report.units:
+            risk = "its agent has not reported whether the set has mounts"
+        else:
+            return
+        refuse(
+            f"cannot move {unit} safely: the leader cannot reach {node}, and {risk}. Repair the"
+            f" connection (see `raftctl doctor`), or run"
+            f" `systemctl restart {quote(services.agent_of(unit))}` on {node}, or power {node} off"
+        )
+
+    def _close(self, unit: str, lease: int) -> None:
+        """Close the lease, and record the reason for the move, which the holder cannot do."""
+        session = self._session
+        reason = services.WAS_MOVED if self._target else services.WAS_DRAINED
+        parameters = {"lease": lease, "reason": reason, "timeout_ms": session.timeout_ms}
+        session.call(f"{LEASES}.Close", parameters, changes=True)
+        self._closed.add(lease)
+        move = services.Move("", self._node, reason, int(time.time() * 1000))
+        record = Put(f"{SERVICES}{unit}", services.encode(move))
+        still_holds = Compare(place_of(unit, lease), ">", created=0)
+        survey.do(session, calls.txn(Txn([still_holds], [record])))

@@ -1,0 +1,151 @@
+"""`raftctl units move`: moves an elected service to another host."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import click
+
+from raftctl.commands.ha import units_prefer
+from raftctl.commands.ha.eviction import HELD, Eviction
+from raftctl.diagnosis.lost_addresses import LostAddresses
+from raftctl.output.command_session import CommandSession
+from raftctl.parsing.completion import complete_members, complete_units
+from raftctl.parsing.options import Command, pass_session
+from raftd.client import calls
+from raftd.client.protocol import KV, NODE
+from raftd.client.values import Compare, Delete, Txn
+from raftd.ha.base import text
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure, refuse
+from raftd.ha.cluster import encoding, survey
+from raftd.ha.cluster.survey import Survey
+from raftd.ha.systemd.unit import service_for
+from raftd.workloads.keys import MOVES
+from raftd.workloads.status import Status
+
+
+@click.command(cls=Command, examples="raftctl units move nginx node2")
+@click.argument("unit", shell_complete=complete_units)
+@click.argument("member", metavar="NODE", shell_complete=complete_members)
+@pass_session
+def move(session: CommandSession, unit: str, member: str) -> None:
+    """Move UNIT to NODE (planned switchover).
+
+    The current holder stops UNIT before NODE starts it. The command waits until UNIT is running on
+    NODE. It is not an error if UNIT already runs there.
+
+    A move suspends automatic failback to a preferred host; see `raftctl units prefer`.
+
+    If the leader cannot reach the holder, the command closes the holder's lease, which makes the
+    holder stop UNIT. It refuses, with exit status 6, if UNIT has mounts but no fencing.
+    """
+    name, node = survey.unit_named(session, unit), member
+    found = Survey(session)
+    before = survey.queue_of(name, found.units)[0].node
+    eviction = Eviction(session, before, node)
+    if before != node:
+        _check(session, found, name, node)
+        eviction.fetch_contact()
+        eviction.plan(found, [name])
+        _check_eviction(eviction, name, before, node)
+        LostAddresses(session, found.units).warn(name, before, node)
+    if (preference := found.preference(name)).returns:
+        units_prefer.suspend_return(session, name, preference)
+    if before != node:
+        key, value = encoding.wire(f"{MOVES}{name}".encode()), encoding.wire(node.encode())
+        parameters = {"key": key, "value": value, "timeout_ms": session.timeout_ms}
+        session.call(f"{KV}.Put", parameters, changes=True)
+    _wait(session, eviction, name, before, node)
+    if session.json:
+        session.printer.json({"unit": name, "node": node, "before": before})
+    else:
+        lines = [f"{node} runs {name}"]
+        if preference.returns:
+            lines.append(
+                f"To re-enable failback, run `{units_prefer.command_for(name, preference)}`"
+            )
+        session.printer.lines(map(text.clean, lines))
+
+
+def _check(session: CommandSession, found: Survey, name: str, node: str) -> None:
+    """Raise Failure if the service cannot move to `node`."""
+    _check_movable(found, name)
+    candidate = next((each for each in found.units[name] if each.node == node), None)
+    if candidate is None:
+        status = session.call(f"{NODE}.GetStatus", {"timeout_ms": session.timeout_ms})["status"]
+        reachable = {member["name"]: member["reachable"] for member in status["members"]}
+        if node not in reachable:
+            message = f'member "{node}" does not exist: run `raftctl members` to list the members'
+            raise Failure(message, ExitCode.NOT_FOUND)
+        why = f"enable {service_for(name)} there" if reachable[node] else "it does not respond"
+        message = f"{node} cannot run {name}: {why}"
+        raise Failure(message, ExitCode.REFUSED)
+    if node in found.drained:
+        raise Failure(f"{node} is drained: first run `raftctl undrain {node}`", ExitCode.REFUSED)
+    if candidate.status in {Status.CANNOT_START, Status.UNFIT, Status.PART}:
+        raise Failure(f"{node} cannot run {name}: {candidate.state}", ExitCode.REFUSED)
+    if candidate.has_failed and candidate.status is not Status.BROKEN:
+        message = f"{name} {candidate.state} on {node} a moment ago: try again in a minute"
+        raise Failure(message, ExitCode.REFUSED)
+
+
+def _check_movable(found: Survey, name: str) -> None:
+    holder = found.units[name][0]
+    if found.is_held(name):
+        message = f"{name} is held on {holder.node}: first run `raftctl units resume {name}`"
+        raise Failure(message, ExitCode.REFUSED)
+    if holder.status is Status.STUCK:
+        message = f"{holder.node} {holder.state}, so it keeps {name}: see its journal for details"
+        raise Failure(message, ExitCode.REFUSED)
+    if holder.status is Status.PART:
+        raise Failure(
+            f"{name} {holder.state} on {holder.node}: move that set instead", ExitCode.REFUSED
+        )
+
+
+def _check_eviction(eviction: Eviction, name: str, before: str, node: str) -> None:
+    """Raise Failure if the service cannot leave a holder that the leader cannot reach."""
+    if eviction.staying.get(name) == HELD:
+        refuse(f"maintenance mode was requested: first run `raftctl units resume {name}`")
+    if name in eviction.staying:
+        refuse(
+            f"{node} is not an eligible standby, and {name} could not return to {before}, which"
+            " the leader cannot reach: run `raftctl doctor` for advice"
+        )
+
+
+def _withdraw(session: CommandSession, name: str, node: str) -> None:
+    """Delete the request for a move that was refused, so that it does not happen later."""
+    key = f"{MOVES}{name}"
+    with suppress(Failure):
+        survey.do(session, calls.txn(Txn([Compare(key, value=node)], [Delete(key)])))
+
+
+def _wait(session: CommandSession, eviction: Eviction, name: str, before: str, node: str) -> None:
+    """Wait until `node` runs the service. Raises Failure if the switchover fails."""
+
+    def evict(cluster: Survey) -> None:
+        try:
+            eviction.poll(cluster, [name])
+            _check_eviction(eviction, name, before, node)
+        except Failure as failure:
+            if failure.code is ExitCode.REFUSED:
+                _withdraw(session, name, node)
+            raise
+
+    def runs(found: Survey) -> bool | None:
+        holder = next(iter(found.units.get(name, ())), None)
+        if holder is not None:
+            _check_movable(found, name)
+        if before != node and found.moves.get(name) == node:
+            evict(found)
+        if holder is None or name in found.moves:  # the new holder deletes the move request
+            return None
+        if holder.node == node and holder.works and holder.status is not Status.BLOCKED:
+            return True if holder.status is Status.RUNS else None
+        message = f"{node} does not run {name}: see `journalctl -u {service_for(name)}` there"
+        now = "" if holder.node == node else f". The holder is now {holder.node}"
+        raise Failure(f"{message}{now}")
+
+    survey.until(session, runs, before, [name] if before != node else [])

@@ -1,0 +1,60 @@
+"""Tells from the cluster status whether a member still follows the cluster's state."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from raftd.client.protocol import NODE
+from raftd.ha.cluster.session import Session
+from raftd.workloads.jobs import SILENCE_MS
+
+_PEER_TIMEOUT_MS = 500
+"""How long the node waits for other members. A member that is down delays a command this long."""
+_UNANSWERED_MS = 2000
+"""A member that has not responded to the leader for this long receives no log entries."""
+
+
+class Contact:
+    """The leader's contact with each member at one time."""
+
+    def __init__(self, session: Session) -> None:
+        """Fetch the status. Raises Failure."""
+        reply = session.call(f"{NODE}.GetStatus", {"timeout_ms": _PEER_TIMEOUT_MS})
+        self.status: dict[str, Any] = reply["status"]
+        self._members = {member["name"]: member for member in self.status["members"]}
+
+    def why_unconfirmed(self, node: str) -> str:
+        """Return why the states that the node's agents have published may be outdated, or ""."""
+        member = self._members.get(node)
+        if member is None:
+            return f"{node} is not a member"
+        if self.is_partitioned(node):
+            return f"the leader cannot reach {node}"
+        if not member["reachable"]:
+            return f"{node} does not respond"
+        if member.get("problem"):
+            return f"{node} reports a problem ({member['problem']})"
+        return ""
+
+    def hints(self, unit: str, holder: str) -> Iterator[str]:
+        """Yield a line for people if the state of a unit on its holder is unconfirmed."""
+        if reason := self.why_unconfirmed(holder):
+            yield f"the state of {unit} is unconfirmed, because {reason}: run `raftctl doctor`"
+
+    def is_partitioned(self, node: str) -> bool:
+        """Return whether the node is running, but the leader cannot reach it."""
+        if self._silence_ms(node) < _UNANSWERED_MS:
+            return False
+        findings = self.status.get("findings", ())
+        return any(item["code"] == "link-down" and item["subject"] == node for item in findings)
+
+    def misses_requests(self, node: str) -> bool:
+        """Return whether the node is partitioned, or silent for longer than a restart takes."""
+        return self.is_partitioned(node) or self._silence_ms(node) >= SILENCE_MS
+
+    def _silence_ms(self, node: str) -> int:
+        """Return the time since the node last responded to the leader, or 0 if that is unknown."""
+        if not self.status["writable"] or node == self.status["leader"]:
+            return 0
+        return self._members.get(node, {}).get("last_contact_ms") or 0

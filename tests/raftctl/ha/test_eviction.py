@@ -1,0 +1,123 @@
+"""`raftctl units`, `units move` and `drain` with a holder that the leader cannot reach."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from raftctl.commands.ha import eviction
+from raftd.ha.cluster import survey
+from raftd.workloads import agents
+from raftd.workloads.keys import DRAIN_REQUESTED, report_of
+from tests.raftctl.ha.test_units import Cluster
+from tests.support import canned
+
+UNIT = "app.service"
+MOVE = ("units", "move", "app", "node2")
+DRAIN = ("drain", "node1")
+COMMANDS = pytest.mark.parametrize("command", [MOVE, DRAIN], ids=["move", "drain"])
+
+
+class Partitioned(Cluster):
+    """node1 sees no request, and gives app.service up only when its lease is closed."""
+
+    def __init__(self, daemon):
+        super().__init__(daemon)
+        self._daemon = daemon
+        self.status = canned.healthy()
+        self.status["members"][0] = canned.unknown("node1", last_contact_ms=5000)
+        self.status["findings"] = [{"code": "link-down", "subject": "node1", "cause": "firewall"}]
+        self.report(1, units=(UNIT,))
+        daemon.answers.update(
+            GetStatus=lambda _: {"status": self.status},
+            Close={"existed": True},
+            Txn={"succeeded": True, "revision": 44, "failed": [], "results": []},
+        )
+
+    def report(self, lease, **fields):
+        self.keys[report_of(UNIT, lease)] = agents.encode(agents.Report(agents.RUNNING, **fields))
+
+    def _move(self):
+        if self._daemon.asked("Close"):
+            super()._move()
+
+
+@pytest.fixture(autouse=True)
+def cluster(daemon, monkeypatch):
+    monkeypatch.setattr(survey, "POLL_S", 0.0)
+    return Partitioned(daemon)
+
+
+def test_only_the_state_on_the_partitioned_host_is_unconfirmed(raftctl):
+    output = raftctl("units").text
+    assert output.count("(unconfirmed)") == 1
+    assert "app.service is unconfirmed, because the leader cannot reach node1" in output
+    app, db = map(json.loads, raftctl("units", "-o", "json").text.splitlines())
+    assert (app["state"], app["confirmed"], db["confirmed"]) == ("runs", False, True)
+
+
+@COMMANDS
+def test_the_lease_is_closed_and_nothing_is_revoked(raftctl, daemon, cluster, command):
+    assert raftctl(*command).code == 0
+    assert cluster.units[UNIT][0] == ("node2", "runs")
+    assert [call["lease"] for call in daemon.asked("Close")] == [1]
+    assert daemon.asked("Revoke") == daemon.asked("Delete") == []
+
+
+@COMMANDS
+@pytest.mark.parametrize(
+    ("lease", "fields"),
+    [
+        pytest.param(1, {"units": (UNIT, "srv.mount")}, id="mount"),
+        pytest.param(1, {"units": (UNIT,), "mounts": ("srv.mount",)}, id="on-demand"),
+        pytest.param(1, {"units": (UNIT, "srv.mount"), "fence": agents.UNFENCED}, id="unarmed"),
+        pytest.param(2, {"units": (UNIT, "srv.mount"), "fence": agents.FENCE_ON}, id="new"),
+        pytest.param(1, {}, id="unknown"),
+    ],
+)
+def test_unfenced_mounts_are_refused(raftctl, daemon, cluster, command, lease, fields):
+    cluster.report(lease, **fields)
+    result = raftctl(*command)
+    assert result.code == 6
+    assert "cannot move app.service safely" in result.err
+    assert daemon.asked("Close") == daemon.asked("Put") == []
+
+
+@COMMANDS
+def test_fenced_mounts_move(raftctl, cluster, command):
+    cluster.report(1, units=(UNIT, "srv.mount"), fence=agents.FENCE_ON)
+    assert raftctl(*command).code == 0
+    assert cluster.units[UNIT][0] == ("node2", "runs")
+
+
+@pytest.mark.parametrize("obstacle", ["hold", "broken", "drained", "problem"])
+def test_a_set_stays_with_a_hold_or_without_a_standby(raftctl, daemon, cluster, obstacle):
+    if obstacle == "hold":
+        cluster.keys[f"raftd/holds/{UNIT}"] = "{}"
+    elif obstacle == "broken":
+        cluster.units[UNIT][1] = ("node2", "is broken: has failed (exit-code)")
+    elif obstacle == "drained":
+        cluster.keys["raftd/drained/node2"] = ""
+    else:
+        cluster.status["members"][1]["problem"] = "disk full"
+    assert raftctl(*MOVE).code == 6
+    assert "app.service stays on node1" in raftctl(*DRAIN).text
+    assert daemon.asked("Close") == []
+
+
+@COMMANDS
+def test_a_partition_during_the_command_is_noticed(raftctl, daemon, cluster, command, monkeypatch):
+    monkeypatch.setattr(eviction, "CONTACT_S", 0.0)
+    statuses = iter([canned.healthy()])
+    daemon.answers["GetStatus"] = lambda _: {"status": next(statuses, cluster.status)}
+    assert raftctl(*command).code == 0
+    assert cluster.units[UNIT][0] == ("node2", "runs")
+
+
+def test_a_drain_can_be_repeated_and_canceled_during_the_partition(raftctl, daemon, cluster):
+    assert raftctl(*DRAIN).code == raftctl(*DRAIN).code == 0
+    assert cluster.keys["raftd/drained/node1"] == DRAIN_REQUESTED
+    assert raftctl("undrain", "node1").code == 0
+    assert "raftd/drained/node1" not in cluster.keys
+    assert daemon.asked("Drain") == daemon.asked("Undrain") == []
