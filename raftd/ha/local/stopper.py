@@ -62,9 +62,12 @@ class Stopper:
     def _has_helper_with_other_user(self) -> bool:
         """Return whether the stop of a storage helper might stop a unit outside the set."""
         runner = self._runner
-        running = [unit for unit in runner.helper_units.values() if unit.is_active]
-        users = {name for unit in running for name in unit.pulled_by if not is_device(name)}
-        return bool(users - runner.units.keys() - runner.helper_units.keys())
+        own = runner.units.keys() | runner.helper_units.keys()
+        for helper in runner.helper_units.values():
+            users = {name for name in helper.pulled_by if not is_device(name)}
+            if helper.is_active and users - own:
+                return True
+        return False
 
     def unused_locks(self, locks: set[str], wait: Wait) -> set[str]:
         """Return those locks of former members of whose units nothing is left on this host."""

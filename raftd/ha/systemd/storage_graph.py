@@ -81,6 +81,10 @@ class StorageGraph:
         self.units.load(providers)
         if is_device(name):
             providers = [other for other in providers if not self._is_udev_hook(unit, other)]
+        if name.endswith(".mount"):  # A member with WantedBy= on its mount only uses the storage.
+            members = [other for other in providers if other in self._elected]
+            users = [member for member in members if self.is_before(name, member)]
+            providers = [other for other in providers if other not in users]
         return providers
 
     def may_provide(self, name: str) -> bool:

@@ -60,6 +60,19 @@ def test_a_helper_runs_only_with_the_lock_and_again_when_the_set_returns(host):
     host.sh("systemctl restart raftd-elect@db")
     host.until("systemctl is-active db")
     assert take_log(host) == ["start", "stop", "start"]
+    host.sh("raftctl units remove db; systemctl start db")
+    assert take_log(host) == ["stop", "start"]
+
+
+@pytest.mark.long
+def test_an_unfinished_check_is_killed_when_the_lease_cannot_be_renewed(host):
+    endless = HELPER + "ExecStart=sleep infinity\nKillSignal=SIGWINCH\nTimeoutSec=infinity\n"
+    install(host, units_of("db") | {FSCK: endless})
+    host.sh("systemctl enable --now raftd-elect@db")
+    host.until("grep start /run/helper.log")
+    host.sh("systemctl kill --signal=STOP raftd@node1")
+    host.until(f"systemctl is-failed {FSCK}")
+    assert active(host, "db", "srv-db.mount") == []
 
 
 @pytest.mark.long

@@ -93,6 +93,7 @@ def test_helpers_are_guarded_and_only_the_disk_must_exist(layout):
         chain(MOUNT, "network-online.target", "wait-online.service"),
         [*chain(MOUNT, "srv.mount", "systemd-fsck@b.service"), f"{BOOT} pulls srv.mount"],
         chain(APP, "migrate.service"),
+        [*chain(APP, "migrate.service"), f"{MOUNT} pulls {APP}"],
         chain(FSCK, "systemd-fsckd.socket"),
     ],
 )
