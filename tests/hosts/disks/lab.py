@@ -62,6 +62,7 @@ class Lab:
     """The process must be in a network namespace of its own."""
 
     guest_type = Guest
+    guest_numbers = (1, 2)
 
     def __init__(self, directory, suite):
         self.directory, self.suite = directory, suite
@@ -70,7 +71,7 @@ class Lab:
         ip("link set lo up")
         ip("address add 192.0.2.3/24 dev raft")
         ip("address add 203.0.113.100/24 dev control")
-        self.guests = [self.guest_type(number, directory) for number in (1, 2)]
+        self.guests = [self.guest_type(number, directory) for number in self.guest_numbers]
         self.ignored = {*_OF_EMULATION}
         self.acknowledged = []
         """The arrival time and the line of each acknowledged write."""

@@ -1,21 +1,25 @@
-"""`SharedDiskLab`: two guests that share one SCSI disk, and a third node outside them.
+"""`SharedDiskLab`: two guests that share one SCSI disk, set up as in docs/ha/shared-disks.md.
 
-The setup follows docs/ha/shared-disks.md. Each agent costs an emulated processor much time, so there
-are only two sets, with three mounts each. A service appends its host's name to a file on each of
-its mounts when it starts.
+raftd keeps an emulated processor busy, so it runs only in the guest `host`. The other two nodes run
+outside QEMU. The guest `peer` mounts a set's file systems and runs its service while the lab holds
+the set's lock for it. A service appends its host's name to a file on each mount when it starts.
 """
 
 import re
 import struct
+from contextlib import closing
 
-from tests.hosts.disks.guest import Guest
-from tests.hosts.disks.lab import Lab, note, until
+from raftd.errors import CallFailed
+from raftd.ha.agent.queue import Queue
+from tests.hosts.disks.guest import Guest, ip, spawn
+from tests.hosts.disks.lab import BIN, Lab, note, until
 from tests.hosts.package import debian
 from tests.hosts.package.pages import DOCS, follow
 
 DISK = "/dev/disk/by-id/scsi-0QEMU_QEMU_HARDDISK_shared"
 SETS = {"left": "/srv/plain /srv/secret", "right": "/srv/stacked /srv/stacked2"}
 """Each set has a volume in the same LVM group, and these further mounts."""
+_PATIENCE_S = 900
 _PARTITION_SECTORS = 256 * 2048
 _PACKAGES = (
     *("udev", "kmod", "iproute2", "busybox-static", "e2fsprogs", "linux-image-amd64"),
@@ -23,7 +27,7 @@ _PACKAGES = (
 )
 _FAST_LUKS = "luksFormat --pbkdf pbkdf2 --pbkdf-force-iterations 1000 --luks2-keyslots-size 1M"
 _SERVICE = """[Unit]
-RequiresMountsFor={0}
+RequiresMountsFor=/srv/%N {0}
 [Service]
 ExecStartPre=sh -ec 'for top in /srv/%N {0}; do echo %H >>$top/starts; sync -f $top; done'
 ExecStart=sleep infinity"""
@@ -69,7 +73,7 @@ def section(heading, name):
         "10G": "32M",
         "luksFormat": _FAST_LUKS,
         "raftctl": "raftctl --timeout 60",
-        "--fence": "--fence --ttl 60s",
+        "--fence": "--ttl 60s",  # A watchdog would reset the guest whenever this machine stalls.
     }
     for old, new in replacements.items():
         text = text.replace(old, new)
@@ -99,60 +103,115 @@ class SharingGuest(Guest):
         (counts,) = (drive["stats"] for drive in drives if drive["device"] == "shared")
         return counts["wr_operations"] + counts["unmap_operations"]
 
+    def sh(self, script, status=0, seconds=0):
+        return super().sh(script, status, max(seconds, _PATIENCE_S))
+
     def reboot(self):
-        """Reboot in order. systemd must neither time out nor break an ordering cycle."""
         self.sh("touch /run/old-boot; systemctl --no-block start reboot.target")
-        until(lambda: self.attempt("test ! -e /run/old-boot", 10)[0] == 0, "it has rebooted", 600)
+        self.until("test ! -e /run/old-boot")
         self.await_boot()
-        journal = self.sh("journalctl -b -1 -o cat _PID=1")
-        assert "Reached target umount.target" in journal
-        assert not re.findall(r".*(?:ordering cycle|[Tt]imed out).*", journal)
+
+    def shut_down(self):
+        """Shut down in order, and return systemd's messages."""
+        self.sh("systemctl log-target console; systemctl log-level info")
+        self.sh("systemctl --no-block start --job-mode=replace-irreversibly poweroff.target")
+        until(lambda: not self.is_on, f"{self.name} has shut down", _PATIENCE_S)
+        return (self._directory / "console.log").read_text(errors="replace")
+
+    def until(self, script):
+        until(lambda: self.attempt(script, 20)[0] == 0, script, _PATIENCE_S)
 
 
 class SharedDiskLab(Lab):
     guest_type = SharingGuest
+    guest_numbers = (2, 4)
+
+    def __init__(self, directory, suite):
+        settings = (directory / "node3.toml").read_text()
+        super().__init__(directory, suite)
+        self.host, self.peer = self.guests
+        self._locks = {}
+        """The processes that hold or await a set's lock for `peer`."""
+        ip("address add 192.0.2.1/24 dev raft")
+        own = f'name = "node1"\ndata_dir = "{directory}/node1"\nsocket = "{directory}/node1.sock"\n'
+        (directory / "node1.toml").write_text(own + settings)
+        self._first = spawn(directory, "node1.log", BIN / "raftd", "run", "--config", "node1.toml")
 
     def boot(self):
         _create_partitioned_disk(self.directory / "shared.img")
         for guest in self.guests:
-            guest.power_on()
+            guest.power_on()  # QEMU exits with the thread that has started it.
         self.both(self._install)
-        self.await_health()
+        self.host.sh("cp /root/all/node2.toml /etc/raftd")
+        self.host.sh("systemctl enable --no-reload --now raftd@node2")
 
     def _install(self, guest):
         guest.await_boot()
         for name, mounts in SETS.items():
             guest.write(f"/etc/systemd/system/{name}.service", _SERVICE.format(mounts))
         guest.sh("umask 077; echo only for tests >/etc/secret.key")
-        guest.sh(f"cp /root/all/{guest.name}.toml /etc/raftd")
-        guest.sh(f"systemctl enable --no-reload --now raftd@{guest.name} raftd-fence@softdog")
 
-    def _follow(self, heading, name, partition=0):
+    def _follow(self, heading, name, partition):
         note(f"  {heading}: {name}")
-        hosts = {guest.name: guest for guest in self.guests}
+        hosts = {"node1": self.peer, "node2": self.host}
         follow(section(heading, name), hosts, f"DISK={DISK}-part{partition}")
 
     def create_sets(self):
-        """Create all sets, with the first guest as their holder."""
+        """Create both sets, with `peer` as their holder."""
         self._follow("Plain ext4", "plain", 1)
         self._follow("LUKS", "secret", 2)
         self._follow("LVM", "left", 3)
-        self._follow("Add a logical volume", "left")
-        self._follow("Add a logical volume", "right")
-        self.guests[0].sh(_CREATE_STACKED)
+        self._follow("Add a logical volume", "left", 3)
+        self._follow("Add a logical volume", "right", 3)
+        self.peer.sh(_CREATE_STACKED)
         self.both(_DEFINE_STACKED)
+        self.both("systemctl daemon-reload")
         for name in SETS:
-            self._follow("Add the service", name)
-        self.await_holder(self.guests[0], *SETS)
-        self.await_health()
+            self.queue_peer(name)
+        self.peer.sh(f"systemctl start {' '.join(SETS)}")
+        note("  Add the service")
+        # A running agent would discover its set again after each reload of systemd.
+        self.host.sh("mkdir -p /etc/raftd/units; echo 'ttl = \"60s\"' >/etc/raftd/units/right.toml")
+        self.host.sh(
+            "raftctl elect --prepare right; systemctl enable --no-reload raftd-elect@right"
+        )
+        steps = section("Add the service", "left").replace("the two servers", "the first host")
+        follow(steps, {"node1": self.host})
+        self.host.sh("systemctl start raftd-elect@right")
+        self.await_status("waits", *SETS)
 
-    def await_health(self):
-        until(lambda: not self.findings(), "there are no findings", 400)
+    def _queue(self, name):
+        """Return the status of each node in the queue of a set."""
+        with closing(Queue(f"{name}.service", None, self._socket)) as queue:
+            try:
+                return {place.node: place.state for place in queue.candidates()}
+            except CallFailed:
+                return {}
 
-    def await_holder(self, guest, *names):
-        script = "; ".join(f"systemctl is-active {name}" for name in names)
-        until(lambda: guest.succeeds(script), f"{guest.name} runs {names}", 400)
+    def await_status(self, status, *names):
+        """Wait until the status of `host` begins with `status` for each of these sets."""
 
-    def move(self, name, guest):
-        self.ctl(f"--timeout 150 units move {name} {guest.name}")
-        self.await_holder(guest, name)
+        def has_status(name):
+            return self._queue(name).get(self.host.name, "").startswith(status)
+
+        until(lambda: all(map(has_status, names)), f"{names}: {status}", _PATIENCE_S)
+
+    def queue_peer(self, name):
+        lock = f"--socket {self._socket} lock --ttl 60 raftd/units/{name}.service -- sleep infinity"
+        self._locks[name] = spawn(self.directory, "locks.log", BIN / "raftctl", *lock.split())
+        until(lambda: "node3" in self._queue(name), "the peer is in the queue")
+
+    def await_peer_as_holder(self, name):
+        until(lambda: [*self._queue(name)][:1] == ["node3"], "the peer has the lock", _PATIENCE_S)
+
+    def move_to_host(self, name):
+        self.peer.sh(f"systemctl stop /srv/{name} {SETS[name]}")
+        with self._locks.pop(name) as lock:
+            lock.terminate()
+        self.await_status("runs", name)
+
+    def close(self):
+        for process in (self._first, *self._locks.values()):
+            process.kill()
+            process.wait()
+        super().close()

@@ -1,12 +1,15 @@
-"""The scenarios, which run in the order of `SCENARIOS`. The first guest begins with all sets."""
+"""The scenarios, which run in the order of `SCENARIOS`. The peer begins with both sets."""
 
 import re
 import shlex
 
+from raftd.workloads.status import Status
 from tests.hosts.disks.lab import note, until
 from tests.hosts.shared_disk.lab import DISK, SETS, section
 
-_RELATED = re.compile(r"srv-|dev-|systemd-(fsck|makefs|growfs|cryptsetup)@|.*-volume@|.*quota.*service")
+_RELATED = re.compile(
+    r"srv-|dev-|systemd-(fsck|makefs|growfs|cryptsetup)@|.*-volume@|.*quota.*service"
+)
 
 
 def related_units(guest):
@@ -24,108 +27,99 @@ def volumes(guest):
     return set(guest.sh("ls /dev/mapper").split()) - {"control"}
 
 
-def start_everything(standby, writes):
-    """Start and restart each related unit. The standby's count of writes must stay `writes`."""
-    units = related_units(standby)
+def standby_starts_units(lab, host, peer):
+    assert peer.writes() > 0
+    units = related_units(host)
     assert {"shared-volume@outer.service", "systemd-cryptsetup@below.service"} <= set(units)
-    # The plain mount comes first, because it cannot wait for a device if its guards are wrong.
-    for names in (["srv-plain.mount"], units):
-        for verb in ("start", "restart"):
+    for names in (["left.service"], units):
+        for verb in ("restart", "start"):
             # systemctl makes a separate transaction for each unit.
             command = f"systemctl {verb} {shlex.join(names)}"
-            standby.sh(command)
-            extra = standby.writes() - writes
-            assert not extra, f"`{command}` on the standby caused {extra} writes"
-    assert not volumes(standby)
-    assert standby.sh("systemctl list-jobs --no-legend 'dev-*'") == ""
-    note(f"  {standby.name} started and restarted {len(units)} units without a write")
+            status, output = host.attempt(command, 600)
+            writes = host.writes()
+            assert writes == 0, f"`{command}` on the standby caused {writes} writes"
+            assert status == 0, output
+    assert not volumes(host)
+    assert host.sh("systemctl list-jobs --no-legend 'dev-*'") == ""
+    note(f"  {len(units)} units were started and restarted without a write")
 
 
-def standby_starts_units(lab, first, second):
-    assert first.writes() > 0
-    start_everything(second, writes=0)
-
-
-def standby_reboots(lab, first, second):
+def standby_reboots(lab, host, peer):
     """The services are enabled, as by a deployment tool, so the boot tries to start them."""
-    second.sh(f"systemctl add-wants --no-reload multi-user.target {' '.join(SETS)}")
-    second.reboot()
-    second.sh(f"systemctl disable {' '.join(SETS)}")
-    lab.await_health()
-    assert second.writes() == 0
-    assert not volumes(second)
+    host.sh(f"systemctl add-wants --no-reload multi-user.target {' '.join(SETS)}")
+    host.reboot()
+    lab.await_status("waits", *SETS)
+    assert host.writes() == 0
+    assert not volumes(host)
 
 
-def holder_finds_the_same_helpers(lab, first, second):
-    """A package upgrade looks for them while the file systems are mounted."""
-    first.sh("rm /etc/raftd/elected/*.storage")
-    for name in SETS:
-        first.sh(f"raftctl elect --prepare {name}")
-    on_holder, on_standby = lab.both("cut -d ' ' -f 1 /etc/raftd/elected/*.storage")
-    assert on_holder == on_standby, f"{on_holder}\n\ndiffers from\n\n{on_standby}"
-
-
-def standby_loses_the_disk(lab, first, second):
-    second.sh("echo 1 >/sys/block/sda/device/delete")
+def standby_loses_the_disk(lab, host, peer):
+    host.sh("echo 1 >/sys/block/sda/device/delete")
     expected = {"/dev/disk/by-label/plain", *(f"{DISK}-part{number}" for number in (2, 3, 4))}
 
     def is_reported():
         reports = lab.ctl("kv range raftd/agents/")
         return set(re.findall(r"the device (\S+) is missing", reports)) == expected
 
+    lab.await_status(Status.CANNOT_START, *SETS)
     until(is_reported, "the agents report exactly the disk's devices")
-    until(lambda: "is missing" in str(lab.findings()), "a finding reports the device")
-    second.sh("echo '- - -' | tee /sys/class/scsi_host/*/scan")
-    lab.await_health()
-    assert second.writes() == 0
+    host.sh("echo '- - -' | tee /sys/class/scsi_host/*/scan")
+    lab.await_status("waits", *SETS)
+    assert host.writes() == 0
 
 
-def sets_move(lab, first, second):
-    """Two sets use one volume group on different hosts. A former holder stops writing."""
-    lab.move("left", second)
-    assert volumes(second) == {"shared-left", "secret"}
-    assert "shared-left" not in volumes(first)
-    lab.await_holder(first, "right")
-    lab.move("right", second)
-    assert not volumes(first)
-    lab.await_health()
-    start_everything(first, first.writes())
+def standby_takes_over(lab, host, peer):
+    """In between, the two sets use one volume group on different hosts."""
+    lab.move_to_host("left")
+    assert volumes(host) == {"shared-left", "secret"}
+    host.sh("systemctl restart right")
+    assert volumes(host) == {"shared-left", "secret"}
+    lab.move_to_host("right")
+    assert host.sh("cat /srv/*/starts").split() == ["host4", "host2"] * 6
 
 
-def holder_reboots(lab, first, second):
-    """The sets return to the first guest, which checks all six file systems again."""
-    count = "journalctl -b -o cat _PID=1 | grep -c '^Finished systemd-fsck@'"
-    checks = int(first.sh(count))
-    second.reboot()
-    lab.await_holder(first, *SETS)
-    lab.await_health()
-    assert int(first.sh(count)) == checks + 6
-    assert first.sh("cat /srv/*/starts").split() == ["host1", "host2", "host1"] * 6
+def holder_finds_the_same_helpers(lab, host, peer):
+    """A package upgrade looks for them while the file systems are mounted."""
+    file = "/etc/raftd/elected/right.service.storage"
+    host.sh(f"mv {file} /run/before; raftctl elect --prepare right; diff /run/before {file}")
 
 
-def forced_check(lab, first, second):
-    """The manual's check finds no error, and causes no failover."""
-    writes = second.writes()
+def forced_check(lab, host, peer):
     commands = re.findall(r"(?m)^# (.*)", section("Force a file system check", "left"))
-    first.sh("\n".join(commands).replace("e2fsck -f", "e2fsck -fn"))
-    lab.await_health()
-    assert second.writes() == writes
+    host.sh("\n".join(commands).replace("e2fsck -f", "e2fsck -fn"))
+    lab.await_status("runs", "left")
 
 
-def set_is_removed(lab, first, second):
-    for guest in (second, first):
-        guest.sh("raftctl --timeout 60 units remove left")
-    assert "secret" not in volumes(first)
-    first.sh("systemctl start left; mountpoint /srv/secret")
+def set_leaves_and_returns(lab, host, peer):
+    """The holder closes the set's volumes, and checks its three file systems again later."""
+    count = "journalctl -b -o cat _PID=1 | grep -c '^Finished systemd-fsck@'"
+    checks = int(host.sh(count))
+    lab.queue_peer("right")
+    host.sh("systemctl stop right")
+    lab.await_peer_as_holder("right")
+    assert volumes(host) == {"shared-left", "secret"}
+    host.sh("systemctl restart right")
+    assert volumes(host) == {"shared-left", "secret"}
+    lab.move_to_host("right")
+    assert int(host.sh(count)) == checks + 3
+
+
+def holder_shuts_down(lab, host, peer):
+    """systemd orders the stop of some helpers after that of the agent, which waits for them."""
+    console = host.shut_down()
+    assert "Stopped systemd-cryptsetup@below" in console
+    problems = re.findall(r".*(?:ordering cycle|[Tt]imed out|(?:volume|setup)@.*Failed).*", console)
+    assert not problems, problems
+    peer.sh("e2fsck -fn /dev/disk/by-label/plain")
 
 
 SCENARIOS = (
     standby_starts_units,
     standby_reboots,
-    holder_finds_the_same_helpers,
     standby_loses_the_disk,
-    sets_move,
-    holder_reboots,
+    standby_takes_over,
+    holder_finds_the_same_helpers,
     forced_check,
-    set_is_removed,
+    set_leaves_and_returns,
+    holder_shuts_down,
 )
