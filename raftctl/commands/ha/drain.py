@@ -114,7 +114,15 @@ def _drain_node(
     who = _call(session, "Drain", name, {"force": True} if force else {})
     if survey.units(session, stale=True):
         # The node also writes this key, but slightly later, and older releases do not write it.
-        _put_key(session, who, "")
+        try:
+            _put_key(session, who, "")
+        except Failure as failure:
+            raise Failure(
+                f"{who} is drained, but its services move only when it can write to the cluster"
+                f" again. Run `raftctl drain {who}` on a host that can write, or cancel the drain"
+                f" with `raftctl undrain` on {who}",
+                failure.code,
+            ) from failure
     return who, Eviction(session, who)
 
 
@@ -159,19 +167,22 @@ def undrain(session: CommandSession, name: str | None) -> None:
     is_only_requested = below(session, DRAINED, {"stale": True}).get(name or "") == DRAIN_REQUESTED
     if name is not None and is_only_requested and Contact(session).misses_requests(name):
         who = name
+        message = f"withdrew the request to drain {who}; a drain that was run on {who} itself stays"
     else:
         who = _call(session, "Undrain", name, {})
+        message = f"{who} is no longer drained"
     if who in below(session, DRAINED, {"stale": True}):
         key = {"key": _key(who), "timeout_ms": session.timeout_ms}
         try:
             session.call(f"{KV}.Delete", key, changes=True)
-        except Failure:
+        except Failure as failure:
             if survey.units(session, stale=True):  # otherwise the node may do it later
-                raise
+                message += ", but services avoid it until it can write: run `raftctl doctor`"
+                raise Failure(message, failure.code) from failure
     if session.json:
         session.printer.json({"name": who, "drained": False})
     else:
-        session.printer.lines([clean(f"{who} is no longer drained")])
+        session.printer.lines([clean(message)])
 
 
 def _call(session: CommandSession, method: str, name: str | None, more: dict[str, bool]) -> str:

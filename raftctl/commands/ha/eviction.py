@@ -31,6 +31,22 @@ HELD = "it is in maintenance mode"
 NO_STANDBY = "no other node can run it"
 
 
+def risk_of_closing(holder: agents.Report, reports: Collection[agents.Report]) -> str:
+    """Return why the holder's lease must not be closed, or an empty string. `reports` are those of
+    all hosts, because the set may have grown since the holder's last report."""
+    if holder.fence == agents.FENCE_ON and holder.phase == agents.RUNNING:
+        return ""
+    mounts: set[str] = set()
+    for report in reports:
+        mounts.update(report.mounts)
+        mounts.update(name for name in report.units if name.endswith((".mount", ".automount")))
+    if mounts:
+        return f"without fencing, {', '.join(sorted(mounts))} could stay mounted there"
+    if not holder.units:
+        return "its agent has not reported whether the set has mounts"
+    return ""
+
+
 class Eviction:
     """Moves sets off `node`, to `target` or else to any standby. All methods raise Failure."""
 
@@ -96,18 +112,8 @@ class Eviction:
         """Refuse if a file system could stay mounted, because an expiry waits for no unmount."""
         node = self._node
         reports = survey.reports(self._session, {unit: cluster.units[unit]})
-        holder_report = reports[unit, node]
-        if holder_report.fence == agents.FENCE_ON and holder_report.phase == agents.RUNNING:
-            return
-        mounts: set[str] = set()
-        for report in reports.values():  # the set may have grown since the holder's last report
-            mounts.update(report.mounts)
-            mounts.update(name for name in report.units if name.endswith((".mount", ".automount")))
-        if mounts:
-            risk = f"without fencing, {', '.join(sorted(mounts))} could stay mounted there"
-        elif not holder_report.units:
-            risk = "its agent has not reported whether the set has mounts"
-        else:
+        risk = risk_of_closing(reports[unit, node], reports.values())
+        if not risk:
             return
         refuse(
             f"cannot move {unit} safely: the leader cannot reach {node}, and {risk}. Repair the"

@@ -105,8 +105,8 @@ def resume(session: CommandSession, unit: str, force: bool) -> None:
     elif found is not None and not _ends(session, name, found.lease):
         message = (
             f"{name} stays held until {node} confirms, which requires raftd and {service_for(name)}"
-            f" to be running there. If {node} has failed, power it off first, and then run"
-            f" `raftctl units resume --force {name}`"
+            f" to be running there, and a working connection to the leader. If {node} has failed,"
+            f" power it off first, and then run `raftctl units resume --force {name}`"
         )
         raise Failure(message, ExitCode.OUTCOME_UNKNOWN)
     _print(session, name, node, message, held=False)

@@ -122,7 +122,7 @@ def _on_this_host(name: str) -> tuple[dict[str, Any], Failure | None]:
         "notify": chosen.notify or None,
         "notify_timeout_ms": round(chosen.notify_timeout_s * 1000),
         "add_command": existing.add_command(name, members) if name in files.elected() else None,
-        "edited_files": existing.edited_files(name, graph, members),
+        "edited_files": existing.edited_files(name, graph, [*members, *storage.helpers]),
     }
     return found, refusal
 

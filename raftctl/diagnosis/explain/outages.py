@@ -113,6 +113,8 @@ class _Agent(NamedTuple):
     """When the agent last wrote one of its keys."""
     ttl_ms: int = 0
     """The TTL in the agent's report, or 0."""
+    is_isolated: bool = False
+    """Another node has recorded the set's stop, because the agent's own node could not write."""
 
     @property
     def fails_check(self) -> bool:
@@ -154,25 +156,28 @@ def _replay(events: Iterable[Event], ttl_ms: int, records: Records) -> Iterator[
             elif is_unobserved or holder in known:
                 current = Outage(node, time_ms, None if is_unobserved else time_ms)
             else:
-                code = SILENT if is_expiry(changes[0], node) else None
-                last, current = before[holder], Outage(node, time_ms, None, code=code)
-                current = _bounded(current, last.ttl_ms or ttl_ms, records)
-                current = _not_before(current, last.written_ms)
+                current = _ended_with_lease(before[holder], changes[0], ttl_ms, records)
         current = current and _not_before(_with_check(current, known.get(holder)), since_ms)
     if current is not None:
         yield current
+
+
+def _ended_with_lease(holder: _Agent, deletion: Event, ttl_ms: int, records: Records) -> Outage:
+    """Return the outage of a holder whose keys showed a running set until their deletion."""
+    outage = Outage(holder.node, deletion["time_ms"], None)
+    if holder.is_isolated:
+        return outage  # it kept renewing its lease, so the TTL is no bound
+    if is_expiry(deletion, holder.node):
+        outage = outage._replace(code=SILENT)
+    outage = _bounded(outage, holder.ttl_ms or ttl_ms, records)
+    return _not_before(outage, holder.written_ms)
 
 
 def _apply(event: Event, known: dict[str, _Agent]) -> None:
     key, value, lease = text(event["key"]), event.get("value"), lease_of(event)
     agent = known.get(lease, _Agent(event["node"]))._replace(written_ms=event["time_ms"])
     if key.startswith(SERVICES):
-        # This is the only sign of a service's failed check from an agent of raftd 0.4 or earlier.
-        move = services.decode(services.Move(), text(value))
-        if not move.node and move.reason.startswith(services.FAILED_CHECK):
-            for lease, agent in known.items():
-                if agent.node == move.before:
-                    known[lease] = agent._replace(check=agents.CHECK_FAILS)
+        _apply_move(services.decode(services.Move(), text(value)), event["node"], known)
     elif value is None:
         known.pop(lease, None)
     elif key.startswith(UNITS):
@@ -185,6 +190,15 @@ def _apply(event: Event, known: dict[str, _Agent]) -> None:
         with suppress(KeyError, ValueError):
             agent = agent._replace(ttl_ms=round(duration_s(report.values["ttl"]) * 1000))
         known[lease] = agent._replace(phase=report.phase, check=report.check)
+
+
+def _apply_move(move: services.Move, writer: str, known: dict[str, _Agent]) -> None:
+    for lease, agent in known.items():
+        if move.node or agent.node != move.before:
+            continue
+        # This is the only sign of a service's failed check from an agent of raftd 0.4 or earlier.
+        check = agents.CHECK_FAILS if move.reason.startswith(services.FAILED_CHECK) else agent.check
+        known[lease] = agent._replace(check=check, is_isolated=writer != agent.node)
 
 
 def _with_check(outage: Outage, holder: _Agent | None) -> Outage:

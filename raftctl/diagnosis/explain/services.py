@@ -7,6 +7,7 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
+from raftctl.diagnosis.contact import Contact
 from raftctl.diagnosis.explain import leaders, moves, outages, records
 from raftctl.diagnosis.explain.failures import failures
 from raftctl.diagnosis.explain.resets import Reset, resets
@@ -63,6 +64,8 @@ def explain_unit(session: Session, unit: str) -> dict[str, Any]:
         evidence += _of_node(found, move.previous, *around)
     elif move is None and runs_on:
         unknown = f"why it runs on {runs_on}: agents of raftd 0.1 do not record moves"
+    if doubt := _doubt(Contact(session), runs_on):
+        unknown = f"{doubt}; {unknown}" if unknown else doubt
     journal = f"journalctl -u {shlex.quote(unit)} -u 'raftd-elect@*'"
     listed = _outages(session, unit, found)
     return {
@@ -81,6 +84,15 @@ def explain_unit(session: Session, unit: str) -> dict[str, Any]:
         "remedy": f"on {', '.join(sorted(suspects))}: {journal}" if suspects else None,
         "hosts": list(_hosts(session, unit, hosts)),
     }
+
+
+def _doubt(contact: Contact, runs_on: str | None) -> str:
+    """Return what is unknown because the stored state may be outdated, or an empty string."""
+    if not contact.status["writable"]:
+        return f"whether this is still current ({contact.status['reason']})"
+    if runs_on and (reason := contact.why_unconfirmed(runs_on)):
+        return f"whether it still runs on {runs_on}, because {reason}"
+    return ""
 
 
 def _hosts(session: Session, unit: str, hosts: list[Candidate]) -> Iterator[dict[str, Any]]:

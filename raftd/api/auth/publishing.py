@@ -58,7 +58,7 @@ async def publish_node(
 
 
 async def _publish_drain(node: Node, store: Store, *, stale: bool) -> None:
-    """Follow a request to drain this node, and make the key match the node's state."""
+    """Follow a request to drain this node, and publish whether the node is drained."""
     key = DRAINED + node.name.encode()
     item = await store.get(key, stale=stale, caller=DAEMON, timeout=TIMEOUT)
     if stale and _is_request(item):  # an undrain may have withdrawn the request

@@ -39,7 +39,7 @@ def remedy(source: str, member: MemberStatus, trouble: str) -> Remedy | None:
     if ip := troubles.origin_in(trouble):
         moved = quote(str(msgspec.structs.replace(place, host=ip)))
         command = f"raftctl members set-address {member.name} {moved}"
-        return Remedy(f"if {member.name} has moved there, update its address", command, None)
+        return Remedy(f"if {member.name} has moved there, update its address", command, source)
     if troubles.loses_large(trouble):
         return Remedy("compare the MTUs along the path", f"ping -c 3 -s 8000 {host}", source)
     return None

@@ -78,7 +78,7 @@ def at_known_leader(
     return ask(peers, state.leader, request, expected, timeout)
 
 
-NO_LEADER = "there is no leader, because no majority of the voters has elected one"
+NO_LEADER = "there is no leader, or the leader cannot reach this node"
 
 
 def ask(

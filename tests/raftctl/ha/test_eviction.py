@@ -12,6 +12,7 @@ from raftd.workloads import agents
 from raftd.workloads.keys import DRAIN_REQUESTED, report_of
 from tests.raftctl.ha.test_units import Cluster
 from tests.support import canned
+from tests.support.fake_daemon import Error
 
 UNIT = "app.service"
 MOVE = ("units", "move", "app", "node2")
@@ -121,3 +122,17 @@ def test_a_drain_can_be_repeated_and_canceled_during_the_partition(raftctl, daem
     assert raftctl("undrain", "node1").code == 0
     assert "raftd/drained/node1" not in cluster.keys
     assert daemon.asked("Drain") == daemon.asked("Undrain") == []
+
+
+def test_a_drain_on_the_partitioned_host_reports_that_it_is_pending(raftctl, daemon):
+    daemon.answers["Put"] = Error("io.raftd.KV.NoQuorum", {"reason": "nothing was done"})
+    result = raftctl("drain")
+    assert result.code == 4
+    assert "node1 is drained, but its services move only when it can write" in result.err
+
+
+def test_explain_reports_that_its_records_may_be_outdated(raftctl, daemon, cluster):
+    daemon.answers.update(GetEvents={"records": []}, History={"events": [], "more": False})
+    assert "whether it still runs on node1" in raftctl("explain", "app").text
+    cluster.status |= {"writable": False, "reason": "no quorum"}
+    assert "whether this is still current" in raftctl("explain", "app").text

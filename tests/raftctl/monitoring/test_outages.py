@@ -228,3 +228,16 @@ def test_an_unrecorded_stop_of_an_address_includes_a_grace_period(monkeypatch, s
     events = [{"kind": "started", "time_ms": start_ms, "term": 1}]
     unit = "raftd-address@192.0.2.10-24.service"
     assert words in unrecorded_stop(monkeypatch, unit, events=events)
+
+
+@pytest.mark.long
+def test_a_handover_is_not_shown_as_an_expiry(three, monkeypatch):
+    world = three()
+    world.run(20)
+    truth = Truth(world)
+    world["node1"].block_calls()
+    world["node1"].end("signal")
+    world.run(20)
+    (outage,) = shown(world, monkeypatch)
+    assert (outage.node, outage.code, outage.earliest_ms) == ("node2", None, None)
+    assert truth.gaps[0][0] <= outage.start_ms / 1000 <= truth.gaps[0][1]
