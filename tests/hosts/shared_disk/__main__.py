@@ -42,6 +42,7 @@ def main():
 def run(lab):
     note("booting the guests")
     lab.boot()
+    lab.prepare_disk()
     lab.create_sets()
     for scenario in SCENARIOS:
         note(scenario.__name__)

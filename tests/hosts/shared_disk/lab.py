@@ -35,6 +35,9 @@ _UUID = "11111111-2222-3333-4444-555555555555"
 _CREATE_STACKED = f"""
 lvcreate --yes --size 32M --name outer shared
 cryptsetup {_FAST_LUKS} -q /dev/shared/outer /etc/secret.key
+cryptsetup open --key-file /etc/secret.key /dev/shared/outer above
+mkfs.ext4 -q /dev/mapper/above
+cryptsetup close above
 lvchange --activate n shared/outer
 cryptsetup {_FAST_LUKS} -q {DISK}-part4 /etc/secret.key
 cryptsetup open --key-file /etc/secret.key {DISK}-part4 below
@@ -149,6 +152,7 @@ class SharedDiskLab(Lab):
         guest.await_boot()
         for name, mounts in SETS.items():
             guest.write(f"/etc/systemd/system/{name}.service", _SERVICE.format(mounts))
+        guest.sh("echo DefaultDeviceTimeoutSec=400 >>/etc/systemd/system.conf")
         guest.sh("umask 077; echo only for tests >/etc/secret.key")
 
     def _follow(self, heading, name, partition):
@@ -156,8 +160,7 @@ class SharedDiskLab(Lab):
         hosts = {"node1": self.peer, "node2": self.host}
         follow(section(heading, name), hosts, f"DISK={DISK}-part{partition}")
 
-    def create_sets(self):
-        """Create both sets, with `peer` as their holder."""
+    def prepare_disk(self):
         self._follow("Plain ext4", "plain", 1)
         self._follow("LUKS", "secret", 2)
         self._follow("LVM", "left", 3)
@@ -166,6 +169,9 @@ class SharedDiskLab(Lab):
         self.peer.sh(_CREATE_STACKED)
         self.both(_DEFINE_STACKED)
         self.both("systemctl daemon-reload")
+
+    def create_sets(self):
+        """Create both sets, with `peer` as their holder."""
         for name in SETS:
             self.queue_peer(name)
         self.peer.sh(f"systemctl start {' '.join(SETS)}")
@@ -197,7 +203,7 @@ class SharedDiskLab(Lab):
         until(lambda: all(map(has_status, names)), f"{names}: {status}", _PATIENCE_S)
 
     def queue_peer(self, name):
-        lock = f"--socket {self._socket} lock --ttl 60 raftd/units/{name}.service -- sleep infinity"
+        lock = f"--socket {self._socket} lock raftd/units/{name}.service -- sleep infinity"
         self._locks[name] = spawn(self.directory, "locks.log", BIN / "raftctl", *lock.split())
         until(lambda: "node3" in self._queue(name), "the peer is in the queue")
 
