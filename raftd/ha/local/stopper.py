@@ -97,7 +97,7 @@ class Stopper:
         if member.name.endswith(".mount"):
             unit = runner.units[member.name]
             users = {*unit.pulled_by, *unit.triggers} - {each.name for each in runner.members}
-            return bool(users) and not runner.fences
+            return bool(users - runner.helper_units.keys()) and not runner.fences
         return member.name.endswith(".socket")
 
     def _stop(self, members: Sequence[SetUnit], wait: Wait) -> None:

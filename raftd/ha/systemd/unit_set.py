@@ -225,7 +225,16 @@ def _mounts(
         if is_replicated(graph[name]):
             return False
         users = {*graph[name].pulled_by, *graph[name].triggers} - mounts - set(members)
-        return any(each in others or not (fences or graph[each].has_ended) for each in users)
+        if not users.isdisjoint(others):
+            return True
+        running = set() if fences else {user for user in users if not graph[user].has_ended}
+        return bool(running) and not running <= started_by_mounts()
+
+    def started_by_mounts() -> set[str]:
+        """Return the storage helpers. Some, such as systemd-growfs@, require their mount."""
+        pulled = graph.pulled(mounts, ())
+        devices = {name for name in pulled if name.endswith(".device")}
+        return {name for name in graph.pulled(mounts, devices) if name.endswith(".service")}
 
     while shared := set(filter(is_shared, mounts)):
         mounts -= shared

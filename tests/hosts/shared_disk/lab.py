@@ -112,6 +112,7 @@ class SharingGuest(Guest):
     def reboot(self):
         self.sh("touch /run/old-boot; systemctl --no-block start reboot.target")
         self.until("test ! -e /run/old-boot")
+        self.sh("systemctl is-system-running --wait || true")  # This waits longer than await_boot.
         self.await_boot()
 
     def shut_down(self):

@@ -129,6 +129,13 @@ def test_an_enabled_backup_timer_does_not_take_a_disk_out_of_the_set():
     assert [member.name for member in discover(without_disk, APP)] == [APP]
 
 
+def test_a_helper_that_requires_its_mount_does_not_take_it_out_of_the_set():
+    grow = "systemd-growfs@a.service"
+    units = graph(*PLAIN, *chain(grow, MOUNT), f"{MOUNT} pulls {grow}", f"{grow} is active")
+    assert [member.name for member in discover(units, APP)] == [APP, MOUNT]
+    assert guarded(storage_of(units)) == {FSCK, grow}
+
+
 def test_a_replicated_disk_has_no_helpers():
     facts = chain(APP, MOUNT, "raftd-disk@a.service", "raftd-replica@a.service")
     storage = storage_of(graph(*facts, *chain(MOUNT, "dev-drbd100.device")))
