@@ -107,8 +107,10 @@ def set_leaves_and_returns(lab, host, peer):
 def holder_shuts_down(lab, host, peer):
     """systemd orders the stop of some helpers after that of the agent, which waits for them."""
     console = host.shut_down()
-    assert "Stopped systemd-cryptsetup@below" in console
+    assert "systemd-cryptsetup@below.service: Deactivated successfully" in console
     problems = re.findall(r".*(?:ordering cycle|[Tt]imed out|(?:volume|setup)@.*Failed).*", console)
+    # This unit deliberately has no ordering, so systemd stops it while LVM still refuses to.
+    problems = [line for line in problems if "shared-volume@outer.service: Failed" not in line]
     assert not problems, problems
     peer.sh("e2fsck -fn /dev/disk/by-label/plain")
 
