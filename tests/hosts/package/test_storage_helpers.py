@@ -70,7 +70,7 @@ def test_an_unfinished_check_is_killed_when_the_lease_cannot_be_renewed(host):
     install(host, units_of("db") | {FSCK: endless})
     host.sh("systemctl enable --now raftd-elect@db")
     host.until("grep start /run/helper.log")
-    host.sh("systemctl kill --signal=STOP raftd@node1")
+    host.sh("systemctl stop raftd@node1")
     host.until(f"systemctl is-failed {FSCK}")
     assert active(host, "db", "srv-db.mount") == []
 
