@@ -303,12 +303,12 @@ class Queue:
         node, item = self.own(place).node, self.get(f"{SERVICES}{self.unit}")
         last = services.decode(Move(reason=services.FIRST_START), item.value if item else "")
         if last.node and last.node != node:
-            self._record(Move(node, last.node, services.UNRECORDED))
+            self._record(place, Move(node, last.node, services.UNRECORDED))
         elif not last.node:
-            self._record(last._replace(node=node))
+            self._record(place, last._replace(node=node))
 
     def record_stop(self, place: QueuePlace, reason: str) -> None:
-        self._record(Move("", self.own(place).node, reason))
+        self._record(place, Move("", self.own(place).node, reason))
 
     def drop_record(self) -> None:
         """Delete the records of the unit's last moves and last holder if its queue is empty."""
@@ -319,6 +319,8 @@ class Queue:
                 Delete(flaps_of(self.unit), prefix=True),
             )
 
-    def _record(self, move: Move) -> None:
+    def _record(self, place: QueuePlace, move: Move) -> None:
+        """Write the record, unless the lease has ended and the next holder may have written it."""
+        holds = Compare(place_of(self.unit, place.lease), ">", created=0)
         value = services.encode(move._replace(time_ms=int(time.time() * 1000)))
-        self.write(Put(f"{SERVICES}{self.unit}", value))
+        self.write(Put(f"{SERVICES}{self.unit}", value), only_if=[holds])

@@ -279,3 +279,21 @@ def test_a_host_that_comes_back_after_a_forced_resume_starts_nothing(world):
     world["node1"].heal()
     world.run(5)
     assert (world["node1"].files.hold(), world.states()["node1"]) == (None, Status.WAITS)
+
+
+def test_a_late_record_of_a_stop_does_not_replace_the_start_of_the_next_holder(three):
+    world = three()
+    holder = world["node1"]
+    queue = holder.agent.queue
+    write = queue.write
+
+    def write_late(*operations, **conditions):
+        if operations[0].key.startswith(SERVICES):
+            queue.revoke(holder.agent.tenure.lease)
+            holder.process.sleep(2)
+        return write(*operations, **conditions)
+
+    queue.write = write_late
+    holder.stop_elect()
+    world.run(5)
+    assert last_move(world)[:2] == ("node2", "node1")
