@@ -7,12 +7,14 @@ from typing import Any
 
 from raftd.client.protocol import NODE
 from raftd.ha.cluster.session import Session
-from raftd.workloads.jobs import SILENCE_MS
 
 _PEER_TIMEOUT_MS = 500
 """How long the node waits for other members. A member that is down delays a command this long."""
 _UNANSWERED_MS = 2000
 """A member that has not responded to the leader for this long receives no log entries."""
+_EXPIRED_MS = 82_000
+"""The sessions of a dead host expire within this time, even with the longest TTL and a grace
+period. A silent member that still has a lock afterwards is renewing it through other voters."""
 
 
 class Contact:
@@ -50,8 +52,8 @@ class Contact:
         return any(item["code"] == "link-down" and item["subject"] == node for item in findings)
 
     def misses_requests(self, node: str) -> bool:
-        """Return whether the node is partitioned, or silent for longer than a restart takes."""
-        return self.is_partitioned(node) or self._silence_ms(node) >= SILENCE_MS
+        """Return whether the node is partitioned, or silent for longer than a session lasts."""
+        return self.is_partitioned(node) or self._silence_ms(node) >= _EXPIRED_MS
 
     def _silence_ms(self, node: str) -> int:
         """Return the time since the node last responded to the leader, or 0 if that is unknown."""

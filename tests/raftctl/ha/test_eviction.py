@@ -136,3 +136,12 @@ def test_explain_reports_that_its_records_may_be_outdated(raftctl, daemon, clust
     assert "whether it still runs on node1" in raftctl("explain", "app").text
     cluster.status |= {"writable": False, "reason": "no quorum"}
     assert "whether this is still current" in raftctl("explain", "app").text
+
+
+def test_a_move_waits_for_the_lease_of_a_dead_holder(raftctl, daemon, cluster):
+    cluster.report(1, units=(UNIT, "srv.mount"))
+    cluster.status["members"][0]["last_contact_ms"] = 16_000
+    cluster.status["findings"] = []
+    cluster._move = lambda: Cluster._move(cluster)
+    assert raftctl(*MOVE).code == 0
+    assert daemon.asked("Close") == []
