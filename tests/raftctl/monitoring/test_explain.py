@@ -12,6 +12,7 @@ from raftd.workloads import agents
 from raftd.workloads.keys import place_of, report_of
 from raftd.workloads.services import UNRECORDED, Move, encode
 from raftd.workloads.status import Status
+from tests.support import canned
 
 KEY, LOCK = "raftd/services/web.service", "raftd/units/web.service"
 FIRST = (KEY, "a", encode(Move("a", "", "first start")))
@@ -48,6 +49,8 @@ def serve(daemon, *changes):
     daemon.answers["Range"] = {"items": [], "more": False}
     daemon.answers["Locks"] = {"claims": [claim | {"node": "b"}]}
     daemon.answers["GetEvents"] = {"records": records}
+    members = [canned.member("node2") | {"name": "b"}]
+    daemon.answers["GetStatus"] = {"status": canned.healthy() | {"members": members}}
 
 
 def test_failed_service(daemon, raftctl):

@@ -236,6 +236,7 @@ def test_a_handover_is_not_shown_as_an_expiry(three, monkeypatch):
     world.run(20)
     truth = Truth(world)
     world["node1"].block_calls()
+    world.run(10)  # until then, the node may still forward writes to its last leader
     world["node1"].end("signal")
     world.run(20)
     (outage,) = shown(world, monkeypatch)
