@@ -73,13 +73,13 @@ class Eviction:
         contact = self._contact
         if contact is None or not contact.misses_requests(self._node):
             return []
+        remaining = [unit for unit in units if self._has_open_lease(cluster, unit)]
+        if not remaining:
+            return []
         holds = below(self._session, HOLDS)
         leaving = []
-        for unit in units:
-            holder = cluster.runs(unit)
-            if holder is None or holder.node != self._node or holder.lease in self._closed:
-                continue
-            if unit in holds or holder.status.is_held:
+        for unit in remaining:
+            if unit in holds or cluster.is_held(unit):
                 self.staying[unit] = HELD
             elif self._can_move(cluster, unit, contact):
                 self._refuse_unfenced_mounts(cluster, unit)
@@ -94,6 +94,13 @@ class Eviction:
             self.fetch_contact()
         for unit in self.plan(cluster, units):
             self._close(unit, cluster.units[unit][0].lease)
+
+    def _has_open_lease(self, cluster: Survey, unit: str) -> bool:
+        """Return whether the node holds the unit with a lease that `poll` has not closed."""
+        holder = cluster.runs(unit)
+        if holder is None or holder.node != self._node:
+            return False
+        return holder.lease not in self._closed
 
     def _can_move(self, cluster: Survey, unit: str, contact: Contact) -> bool:
         """Return whether an eligible standby would get the lock. A broken standby is not worth an

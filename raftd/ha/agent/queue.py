@@ -320,7 +320,7 @@ class Queue:
             )
 
     def _record(self, place: QueuePlace, move: Move) -> None:
-        """Write the record, unless the lease has ended and the next holder may have written it."""
+        """Write the record, unless the lease is gone: the next holder may have written its own."""
         holds = Compare(place_of(self.unit, place.lease), ">", created=0)
         value = services.encode(move._replace(time_ms=int(time.time() * 1000)))
         self.write(Put(f"{SERVICES}{self.unit}", value), only_if=[holds])
