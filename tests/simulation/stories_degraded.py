@@ -381,6 +381,8 @@ async def writes_of_one_node_fail(stage):
     status = await _status(other)
     if status.writable or status.findings[0].code != "no-progress":
         raise Violation(TRUTHFUL, f"no write has succeeded for 15 s: {status.findings}")
+    if status.findings[0].host != status.leader:
+        raise Violation(TRUTHFUL, f"the advice does not lead to the leader: {status.findings}")
     await trio.sleep(10)
     stage.heal()
     await trio.sleep(10)

@@ -126,7 +126,7 @@ class Diagnosis:
         elif status.removed or not status.members:
             yield finding("not-a-member", status.node, reason, _journal(status.node), status.node)
         elif leader_works:
-            yield finding("no-progress", CLUSTER, reason, "raftctl doctor", status.node)
+            yield finding("no-progress", CLUSTER, reason, "raftctl doctor", status.leader)
         elif status.voters > 1 and not self._refusing and self._reports.keys() == {status.node}:
             yield self._isolated(reason)
         elif len(working) < status.quorum:
