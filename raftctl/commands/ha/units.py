@@ -47,8 +47,8 @@ def units(ctx: click.Context) -> None:
 
     An elected service is a systemd unit that runs on one host at a time and fails over
     automatically. Without a subcommand, this command shows where each service runs. NEXT is the
-    standby that takes over in a failover. A state is marked as unconfirmed if the holder's node
-    cannot be reached or has a problem, because the state may then be outdated.
+    standby that takes over in a failover. STATE or NEXT is marked as unconfirmed if that node
+    cannot be reached or has a problem, because its last report may then be outdated.
 
     To add a service, run `raftctl units add` on each host that may run it. In all subcommands, UNIT
     can also be a floating IP address (virtual IP).
@@ -111,19 +111,25 @@ def _hints(name: str, found: Survey, contact: Contact) -> Iterator[str]:
         again = units_prefer.command_for(name, preference)
         yield f"{name} was moved, and does not fail back until you run `{again}`"
     yield from failback.hints(name, found)
-    for each in found.units[name][1:]:
-        if each.status is Status.UNFIT:
-            yield f"{name} cannot move to {each.node}: {Status.UNFIT}"
-        elif each.has_failed:
-            yield f"{name} on {each.node} {each.state}"
-        if each.status is Status.BROKEN:
-            yield f"  After repairing it, run `raftctl units reset-failed {name} {each.node}`"
+    for standby in found.units[name][1:]:
+        yield from _standby_hints(name, standby, contact)
+
+
+def _standby_hints(name: str, standby: Candidate, contact: Contact) -> Iterator[str]:
+    if standby.status is Status.UNFIT:
+        yield f"{name} cannot move to {standby.node}: {Status.UNFIT}"
+    elif standby.has_failed:
+        yield f"{name} on {standby.node} {standby.state}"
+    elif reason := contact.why_unconfirmed(standby.node):
+        yield f"{name} may be unable to move to {standby.node}, because {reason}"
+    if standby.status is Status.BROKEN:
+        yield f"  After repairing it, run `raftctl units reset-failed {name} {standby.node}`"
 
 
 def _row(name: str, found: Survey, contact: Contact) -> list[Cell]:
     if name not in found.units:
         return [Cell(name), Cell("-"), Cell(_NO_AGENT, "bad"), Cell("-"), Cell("nobody", "bad")]
-    holder, successor = found.units[name][0], found.next(name)
+    holder = found.units[name][0]
     state = Cell(_state(holder), "bad" if holder.has_failed else "")
     if contact.why_unconfirmed(holder.node):
         state = Cell(f"{_state(holder)} (unconfirmed)", "bad")
@@ -132,8 +138,16 @@ def _row(name: str, found: Survey, contact: Contact) -> list[Cell]:
         Cell(holder.node),
         state,
         Cell(words.moment(holder.since_ms)),
-        Cell("nobody", "bad") if successor is None or not successor.works else Cell(successor.node),
+        _next_cell(found.next(name), contact),
     ]
+
+
+def _next_cell(successor: Candidate | None, contact: Contact) -> Cell:
+    if successor is None or not successor.works:
+        return Cell("nobody", "bad")
+    if contact.why_unconfirmed(successor.node):
+        return Cell(f"{successor.node} (unconfirmed)", "bad")
+    return Cell(successor.node)
 
 
 def _state(holder: Candidate) -> str:
@@ -143,6 +157,7 @@ def _state(holder: Candidate) -> str:
 def _as_json(name: str, found: Survey, contact: Contact) -> dict[str, Any]:
     holder = found.runs(name)
     successor = holder and found.next(name)
+    standbys = found.units.get(name, [])[1:]
     return {
         "unit": name,
         "node": holder.node if holder else "",
@@ -152,8 +167,14 @@ def _as_json(name: str, found: Survey, contact: Contact) -> dict[str, Any]:
         "next": None if successor is None else successor.node,
         "held": found.is_held(name),
         "preference": units_prefer.as_json(found.preference(name)),
-        "standbys": [
-            {"node": each.node, "state": each.state, "works": each.works}
-            for each in found.units.get(name, [])[1:]
-        ],
+        "standbys": [_standby_as_json(standby, contact) for standby in standbys],
+    }
+
+
+def _standby_as_json(standby: Candidate, contact: Contact) -> dict[str, Any]:
+    return {
+        "node": standby.node,
+        "state": standby.state,
+        "works": standby.works,
+        "confirmed": not contact.why_unconfirmed(standby.node),
     }

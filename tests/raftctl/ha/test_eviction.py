@@ -58,6 +58,15 @@ def test_only_the_state_on_the_partitioned_host_is_unconfirmed(raftctl):
     assert (app["state"], app["confirmed"], db["confirmed"]) == ("runs", False, True)
 
 
+def test_a_partitioned_standby_is_unconfirmed(raftctl, cluster):
+    cluster.units[UNIT] = [("node2", "runs"), ("node1", "waits"), ("node3", "waits")]
+    output = raftctl("units").text
+    assert output.splitlines()[1].endswith("node1 (unconfirmed)")
+    assert "app.service may be unable to move to node1, because the leader cannot reach" in output
+    app = json.loads(raftctl("units", "-o", "json").text.splitlines()[0])
+    assert [standby["confirmed"] for standby in app["standbys"]] == [False, True]
+
+
 @COMMANDS
 def test_the_lease_is_closed_and_nothing_is_revoked(raftctl, daemon, cluster, command):
     assert raftctl(*command).code == 0

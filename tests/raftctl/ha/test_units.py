@@ -218,7 +218,8 @@ def test_a_held_unit_is_listed_once_and_cannot_be_moved(raftctl, cluster):
     cluster.units = {"app.service": queue, "part.service": [("node1", f"{Status.PART}app.service")]}
     found = json.loads(raftctl("units", "-o", "json").text)
     assert (found["state"], found["held"]) == (Status.HELD_STOPPED, True)
-    assert found["standbys"] == [{"node": "node2", "state": "waits", "works": True}]
+    standby = {"node": "node2", "state": "waits", "works": True, "confirmed": True}
+    assert found["standbys"] == [standby]
     result = raftctl("units", "move", "app", "node2")
     assert (result.code, "first run `raftctl units resume" in result.err) == (6, True)
 
