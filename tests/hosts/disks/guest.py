@@ -109,6 +109,9 @@ class Guest:
     def is_on(self):
         return bool(self._processes) and self._processes[0].poll() is None
 
+    def read_console(self):
+        return (self._directory / "console.log").read_text(errors="replace")
+
     def power_on(self, drives=DISKS):
         """The kernel names the drives /dev/sda and /dev/sdb in the order of `drives`."""
         self.power_off()

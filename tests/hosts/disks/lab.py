@@ -214,6 +214,7 @@ class Lab:
         script = "cat /proc/drbd || true; systemctl list-jobs; journalctl -o short-precise -n 3000"
         for each in self.guests:
             (directory / f"{self.suite}-{each.name}.log").write_text(each.attempt(script, 60)[1])
+            (directory / f"{self.suite}-{each.name}.console").write_text(each.read_console())
         note(self.ctl("doctor", None), self.ctl("disks", None), f"The journals are in {directory}")
 
     def close(self):

@@ -120,7 +120,7 @@ class SharingGuest(Guest):
         self.sh("systemctl log-target console; systemctl log-level info")
         self.sh("systemctl --no-block start --job-mode=replace-irreversibly poweroff.target")
         until(lambda: not self.is_on, f"{self.name} has shut down", _PATIENCE_S)
-        return (self._directory / "console.log").read_text(errors="replace")
+        return self.read_console()
 
     def until(self, script):
         until(lambda: self.attempt(script, 20)[0] == 0, script, _PATIENCE_S)
