@@ -17,7 +17,7 @@ from raftd.ha.agent.holder import HolderStates
 from raftd.ha.agent.isolation import CANNOT_WRITE, START_S
 from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.agent.standby_recovery import StandbyRecovery
-from raftd.ha.agent.states import URGENT, Event, Interrupt, State
+from raftd.ha.agent.states import FAILURES, URGENT, Event, Interrupt, State
 from raftd.ha.agent.tenure import STEP_S
 from raftd.ha.agent.tenure_states import Claim
 from raftd.ha.base.exit_codes import ExitCode
@@ -309,16 +309,22 @@ class Election:
     def _stop(self) -> Event:
         why = self._interrupt
         self._host.report_status(str(why))
-        if why.event is Event.TERMINATED and self._tenure.has_lock:
-            with suppress(CallFailed):
-                self._holder.dequeue_unreachable()
+        if why.event is Event.TERMINATED:
+            self._skip_unreachable_standbys()
         self._agent.stop(self._tenure.margins.stop_time_s if why.event in URGENT else math.inf)
         self._holder.record(why)
+        if why.event in FAILURES or why.reason == Status.AILING:
+            self._skip_unreachable_standbys()  # not earlier, because a failed set must stop first
         self._tenure.release()
         self._agent.notify()
         if self._holder.is_flap:
             flapping.record(self._agent.queue)
         return Event.STOPPED
+
+    def _skip_unreachable_standbys(self) -> None:
+        if self._tenure.has_lock:
+            with suppress(CallFailed):
+                self._holder.dequeue_unreachable()
 
     def _end(self) -> Event:
         tenure = self._tenure

@@ -192,8 +192,10 @@ class HolderStates:
         self._crashes.close()
 
     def dequeue_unreachable(self) -> bool:
-        """Before a planned stop, remove the standbys whose nodes do not respond from the queue, and
-        return whether there were any. The lock would otherwise be unused until their leases expire.
+        """Before the lock is released, remove the standbys whose nodes do not respond from the
+        queue, and return whether there were any. The lock would otherwise be unused until their
+        leases expire.
+
         A node that responds removes its own dead standbys. Raises CallFailed."""
         queue, tenure = self._queue, self._tenure
         if tenure.must_stop or self._host.now() < self._dequeue_at:

@@ -82,6 +82,20 @@ def test_a_failing_set_moves_within_30_seconds(three, kind, fault, seed):
     expect_failover(world)
 
 
+@pytest.mark.parametrize("seed", seeds(1))
+@pytest.mark.parametrize("kind", SETS)
+def test_a_failover_skips_a_standby_that_cannot_be_called(three, kind, seed):
+    world = three(**SETS[kind])
+    chance = random.Random(f"{kind} {seed}")
+    world.run(chance.uniform(3, 6))
+    world["node2"].block_calls()
+    world.run(chance.uniform(0, 3))
+    lease = world.queue()[0].lease
+    fail(world["node1"], kind)
+    seconds_until(world, lambda: world.queue()[0].lease != lease, 30)
+    seconds_until(world, lambda: world.running() == ["node3"], 2)
+
+
 def test_the_reason_is_recorded_and_the_host_returns_as_a_standby(three):
     world = isolated(three, "address")
     fail(world["node1"], "address")
