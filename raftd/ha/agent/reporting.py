@@ -171,9 +171,12 @@ class Reporting:
         name, check = self._queue.unit, self._settings.check
         elected = {name, *self._files.registered()}
         match = settings_review.false_match(check, elected, self._queue.node) if check else ""
+        unused_files = settings_review.unused_files(elected)
+        if unused_files:  # Their agents may be enabled but stopped, as during `units remove`.
+            unused_files = settings_review.unused_files(elected | self._files.elected())
         return _Review(
             (settings_review.ignored_file(name), match, settings_review.deleted_file(units)),
-            settings_review.unused_files(elected),
+            unused_files,
         )
 
     def _io_warning(self) -> str:

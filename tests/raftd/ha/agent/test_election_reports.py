@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from raftd.ha.agent.start_blockers import StartBlockers
+from raftd.ha.local import settings
 from raftd.ha.local.settings import Settings
 from raftd.workloads import agents, preferences
 from raftd.workloads.keys import HOLDERS, PREFERENCES, REBOOT, SERVICES, report_of
@@ -35,6 +36,18 @@ def prefer(world, *nodes, after_s=0):
 
 
 # ---- reports
+
+
+def test_the_settings_of_an_enabled_but_stopped_agent_are_in_use(three, tmp_path, monkeypatch):
+    directory = tmp_path / "units"
+    directory.mkdir()
+    for name in ("stopped.toml", "typo.toml"):
+        (directory / name).touch()
+    monkeypatch.setattr(settings, "DIRECTORY", str(directory))
+    world = three()
+    world["node1"].files.elected = lambda: {UNIT, "stopped.service"}
+    world.run(8)
+    assert report(world, "node1").unused_files == ("typo.toml",)
 
 
 def test_a_standby_that_cannot_start_says_so_until_it_is_repaired(three):
