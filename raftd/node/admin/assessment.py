@@ -151,6 +151,6 @@ def _warnings(change: Change, before: QuorumReport, after: QuorumReport) -> tupl
     if isinstance(change, SetAddress):
         found.append(
             f"{change.name} must also listen on the new address: set it in the node's configuration"
-            " file, and restart the node"
+            f" file, and run `systemctl restart raftd@{change.name}` on its host"
         )
     return tuple(found)
