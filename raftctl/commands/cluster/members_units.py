@@ -15,7 +15,7 @@ import time
 from contextlib import suppress
 from shlex import quote
 
-from raftctl.diagnosis.lost_addresses import LostAddresses
+from raftctl.diagnosis.lost_units import LostUnits
 from raftd.client import calls
 from raftd.client.values import Compare, Delete, Put, Txn
 from raftd.ha.base.exit_codes import ExitCode
@@ -132,7 +132,7 @@ def _ask(session: Session, node: str, answering: set[str]) -> list[str]:
             continue
         if target.works and target.node in answering and target.node not in found.drained:
             targets[unit] = target.node
-    lost = LostAddresses(session, found.units)
+    lost = LostUnits(session, found.units)
     for unit, name in targets.items():
         lost.warn(unit, node, name)
         survey.do(session, calls.txn(Txn([], [Put(f"{MOVES}{unit}", name)])))

@@ -3,6 +3,7 @@ back."""
 
 from __future__ import annotations
 
+import sys
 from contextlib import suppress
 
 import click
@@ -10,7 +11,7 @@ import click
 from raftctl.commands.ha import drain_strict
 from raftctl.commands.ha.eviction import HELD, NO_STANDBY, Eviction
 from raftctl.diagnosis.contact import Contact
-from raftctl.diagnosis.lost_addresses import LostAddresses
+from raftctl.diagnosis.lost_units import LostUnits
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.completion import complete_members
 from raftctl.parsing.options import Command, pass_session
@@ -65,7 +66,7 @@ def drain(session: CommandSession, name: str | None, force: bool, strict: bool) 
     before: dict[str, list[Candidate]] = {}
     with suppress(Failure):  # a service may already have moved when the node responds
         before = survey.units(session, stale=True)
-    lost = LostAddresses(session, before)
+    lost = LostUnits(session, before)
     who, eviction = _drain_node(session, name, before, force=force)
     if not session.json:
         session.printer.lines([clean(f"{who} is drained: it is not the leader")])
@@ -171,7 +172,7 @@ def undrain(session: CommandSession, name: str | None) -> None:
     else:
         who = _call(session, "Undrain", name, {})
         message = f"{who} is no longer drained"
-    if who in below(session, DRAINED, {"stale": True}):
+    if _has_drain_key(session, who):
         key = {"key": _key(who), "timeout_ms": session.timeout_ms}
         try:
             session.call(f"{KV}.Delete", key, changes=True)
@@ -183,6 +184,23 @@ def undrain(session: CommandSession, name: str | None) -> None:
         session.printer.json({"name": who, "drained": False})
     else:
         session.printer.lines([clean(message)])
+
+
+def _has_drain_key(session: CommandSession, who: str) -> bool:
+    """Return whether the store lists the node as drained. Warn if that cannot be determined."""
+    if who in below(session, DRAINED, {"stale": True}):
+        return True
+    if not survey.units(session, stale=True):
+        return False  # Only a cluster with elected services has requests for a drain.
+    try:
+        return who in below(session, DRAINED)
+    except Failure:
+        message = (
+            f"cannot check whether another host has requested a drain of {who}. If so, run"
+            f" `raftctl undrain {who}` on that host too"
+        )
+        print(clean(f"raftctl: warning: {message}"), file=sys.stderr)
+        return False
 
 
 def _call(session: CommandSession, method: str, name: str | None, more: dict[str, bool]) -> str:

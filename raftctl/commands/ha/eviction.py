@@ -135,7 +135,13 @@ class Eviction:
         parameters = {"lease": lease, "reason": reason, "timeout_ms": session.timeout_ms}
         session.call(f"{LEASES}.Close", parameters, changes=True)
         self._closed.add(lease)
+        self._record_stop(unit, lease, reason)
+
+    def _record_stop(self, unit: str, lease: int, reason: str) -> None:
+        value = below(self._session, SERVICES).get(unit, "")
+        if services.decode(services.Move(), value).node != self._node:
+            return  # The holder never started the set, so the record of the last stop still holds.
         move = services.Move("", self._node, reason, int(time.time() * 1000))
         record = Put(f"{SERVICES}{unit}", services.encode(move))
         still_holds = Compare(place_of(unit, lease), ">", created=0)
-        survey.do(session, calls.txn(Txn([still_holds], [record])))
+        survey.do(self._session, calls.txn(Txn([still_holds], [record])))

@@ -8,7 +8,7 @@ import click
 
 from raftctl.commands.ha import units_prefer
 from raftctl.commands.ha.eviction import HELD, Eviction
-from raftctl.diagnosis.lost_addresses import LostAddresses
+from raftctl.diagnosis.lost_units import LostUnits
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.completion import complete_members, complete_units
 from raftctl.parsing.options import Command, pass_session
@@ -23,6 +23,8 @@ from raftd.ha.cluster.survey import Survey
 from raftd.ha.systemd.unit import service_for
 from raftd.workloads.keys import MOVES
 from raftd.workloads.status import Status
+
+_DOCTOR = "run `raftctl doctor` for advice"
 
 
 @click.command(cls=Command, examples="raftctl units move nginx node2")
@@ -46,10 +48,11 @@ def move(session: CommandSession, unit: str, member: str) -> None:
     eviction = Eviction(session, before, node)
     if before != node:
         _check(session, found, name, node)
-        eviction.fetch_contact()
+        if eviction.fetch_contact().misses_requests(node):
+            refuse(f"the leader cannot reach {node}, so {name} stays on {before}: {_DOCTOR}")
         eviction.plan(found, [name])
         _check_eviction(eviction, name, before, node)
-        LostAddresses(session, found.units).warn(name, before, node)
+        LostUnits(session, found.units).warn(name, before, node)
     if (preference := found.preference(name)).returns:
         units_prefer.suspend_return(session, name, preference)
     if before != node:
@@ -111,7 +114,7 @@ def _check_eviction(eviction: Eviction, name: str, before: str, node: str) -> No
     if name in eviction.staying:
         refuse(
             f"{node} is not an eligible standby, and {name} could not return to {before}, which"
-            " the leader cannot reach: run `raftctl doctor` for advice"
+            f" the leader cannot reach: {_DOCTOR}"
         )
 
 

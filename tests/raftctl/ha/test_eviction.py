@@ -8,8 +8,8 @@ import pytest
 
 from raftctl.commands.ha import eviction
 from raftd.ha.cluster import survey
-from raftd.workloads import agents
-from raftd.workloads.keys import DRAIN_REQUESTED, report_of
+from raftd.workloads import agents, services
+from raftd.workloads.keys import DRAIN_REQUESTED, SERVICES, report_of
 from tests.raftctl.ha.test_units import Cluster
 from tests.support import canned
 from tests.support.fake_daemon import Error
@@ -67,6 +67,21 @@ def test_a_partitioned_standby_is_unconfirmed(raftctl, cluster):
     assert [standby["confirmed"] for standby in app["standbys"]] == [False, True]
 
 
+def test_a_move_to_a_partitioned_standby_is_refused(raftctl, daemon, cluster):
+    cluster.units[UNIT] = [("node2", "runs"), ("node1", "waits")]
+    result = raftctl("units", "move", "app", "node1")
+    assert result.code == 6
+    assert "the leader cannot reach node1, so app.service stays on node2" in result.err
+    assert daemon.asked("Put") == []
+
+
+@pytest.mark.parametrize(("last_start", "records"), [("node1", 1), ("", 0)])
+def test_only_the_stop_of_a_started_set_is_recorded(raftctl, daemon, cluster, last_start, records):
+    cluster.keys[f"{SERVICES}{UNIT}"] = services.encode(services.Move(last_start, "node3"))
+    assert raftctl(*MOVE).code == 0
+    assert len(daemon.asked("Txn")) == records
+
+
 @COMMANDS
 def test_the_lease_is_closed_and_nothing_is_revoked(raftctl, daemon, cluster, command):
     assert raftctl(*command).code == 0
@@ -99,6 +114,15 @@ def test_fenced_mounts_move(raftctl, cluster, command):
     cluster.report(1, units=(UNIT, "srv.mount"), fence=agents.FENCE_ON)
     assert raftctl(*command).code == 0
     assert cluster.units[UNIT][0] == ("node2", "runs")
+
+
+@COMMANDS
+@pytest.mark.parametrize("has_mount", [True, False])
+def test_a_new_holder_without_the_mount_is_reported(raftctl, cluster, command, has_mount):
+    cluster.report(1, units=(UNIT, "srv.mount"), fence=agents.FENCE_ON)
+    cluster.report(2, units=(UNIT, "srv.mount") if has_mount else (UNIT,))
+    warning = "app.service may run without its data on node2, where its set lacks srv.mount"
+    assert (warning not in raftctl(*command).err) == has_mount
 
 
 @pytest.mark.parametrize("obstacle", ["hold", "broken", "drained", "problem"])
@@ -138,6 +162,16 @@ def test_a_drain_on_the_partitioned_host_reports_that_it_is_pending(raftctl, dae
     result = raftctl("drain")
     assert result.code == 4
     assert "node1 is drained, but its services move only when it can write" in result.err
+
+
+def test_an_undrain_on_the_partitioned_host_warns_about_an_unseen_request(raftctl, daemon, cluster):
+    no_quorum = Error("io.raftd.KV.NoQuorum", {"reason": "nothing was done"})
+    daemon.answers["Range"] = lambda asked: (
+        cluster.range(asked) if asked.get("stale") else no_quorum
+    )
+    result = raftctl("undrain")
+    assert result.code == 0
+    assert "run `raftctl undrain node1` on that host too" in result.err
 
 
 def test_explain_reports_that_its_records_may_be_outdated(raftctl, daemon, cluster):
