@@ -111,7 +111,7 @@ def test_warnings() -> None:
     moved = assess(network["n1"].state, network.now, SetAddress("n2", "tcp://x.test:1")).warnings
     assert moved[-1] == (
         "n2 must also listen on the new address: set it in the node's configuration file, and"
-        " restart the node"
+        " run `systemctl restart raftd@n2` on its host"
     )
 
 
