@@ -54,10 +54,8 @@ def link_down(source: str, member: MemberStatus, trouble: str, although: str) ->
         return finding("link-down", member.name, cause, known.command, known.on)
     cause = f"{source} cannot reach {member.name} at {member.address}, although {although}: {why}"
     place = _on_network(member)
-    if place is None:
-        return finding("link-down", member.name, cause, f"journalctl -e -u raftd@{source}", source)
-    cause += f"; check that {member.name} listens there, and no firewall blocks port {place.port}"
-    return finding("link-down", member.name, cause, f"ping -c 3 {quote(place.host)}", source)
+    command = f"ping -c 3 {quote(place.host)}" if place else f"journalctl -e -u raftd@{source}"
+    return finding("link-down", member.name, cause, command, source)
 
 
 def too_large(vitals: Mapping[str, Vitals]) -> Iterator[Finding]:
