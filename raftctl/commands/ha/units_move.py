@@ -148,6 +148,8 @@ def _wait(session: CommandSession, eviction: Eviction, name: str, before: str, n
         if holder.node == node and holder.works and holder.status is not Status.BLOCKED:
             return True if holder.status is Status.RUNS else None
         message = f"{node} does not run {name}: see `journalctl -u {service_for(name)}` there"
+        if reason := eviction.fetch_contact().why_unconfirmed(node):
+            message = f"{node} does not run {name}, and {reason}: {_DOCTOR}"
         now = "" if holder.node == node else f". The holder is now {holder.node}"
         raise Failure(f"{message}{now}")
 

@@ -75,6 +75,15 @@ def test_a_move_to_a_partitioned_standby_is_refused(raftctl, daemon, cluster):
     assert daemon.asked("Put") == []
 
 
+def test_a_failed_move_reports_that_its_target_does_not_respond(raftctl, cluster):
+    cluster.units[UNIT] = [("node2", "runs"), ("node1", "waits")]
+    cluster.status["findings"] = []
+    cluster._move = cluster.keys.clear  # The holder rejects the request.
+    result = raftctl("units", "move", "app", "node1")
+    assert result.code == 1
+    assert "and node1 does not respond: run `raftctl doctor`" in result.err
+
+
 @pytest.mark.parametrize(("last_start", "records"), [("node1", 1), ("", 0)])
 def test_only_the_stop_of_a_started_set_is_recorded(raftctl, daemon, cluster, last_start, records):
     cluster.keys[f"{SERVICES}{UNIT}"] = services.encode(services.Move(last_start, "node3"))
