@@ -10,8 +10,8 @@ import os
 from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from pathlib import Path
 
+from raftd.boot_id import compact_boot_id
 from raftd.daemon.fatal import cause_of
 from raftd.node.events.event import MAX_EVENTS, RecordedEvent
 from raftd.node.events.file import EventFile, Numbered
@@ -104,7 +104,5 @@ def recording() -> Iterator[Recording]:
 
 def _boot_id() -> str:
     """Return the host's boot ID. The systemd unit hides /proc/sys, and sets BOOT_ID instead."""
-    found = os.environ.get("BOOT_ID", "")
-    with suppress(OSError):
-        found = found or Path("/proc/sys/kernel/random/boot_id").read_text()
-    return "".join(char for char in found if char in "0123456789abcdef")[:32]
+    boot_id = os.environ.get("BOOT_ID") or compact_boot_id()
+    return "".join(char for char in boot_id if char in "0123456789abcdef")[:32]

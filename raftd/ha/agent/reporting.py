@@ -8,6 +8,7 @@ from shlex import join, quote
 from typing import NamedTuple
 
 from raftd import __version__
+from raftd.boot_id import compact_boot_id
 from raftd.client.values import Put
 from raftd.errors import CallFailed
 from raftd.ha.agent.inspection import Inspection
@@ -18,7 +19,6 @@ from raftd.ha.agent.tenure import Tenure
 from raftd.ha.base.background import PeriodicTask
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.margins import ADDRESS_TTL_S, Margins
-from raftd.ha.base.plain_files import text_of
 from raftd.ha.local import settings_review
 from raftd.ha.local.check import Check
 from raftd.ha.local.files import Files
@@ -67,7 +67,7 @@ class Reporting:
         self._files = files
         self._check_digest = settings_review.check_digest(settings.check)
         self._reset_ms = files.reset_ms()
-        self._boot = text_of("/proc/sys/kernel/random/boot_id").strip().replace("-", "")
+        self._boot = compact_boot_id()
         self._file_check = PeriodicTask(host.etc, POLL_S, "")
         """Why the settings file differs from the settings in use, or an empty string."""
         self._review = PeriodicTask(host.etc, REVIEW_S, _Review())

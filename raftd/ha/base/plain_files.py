@@ -5,7 +5,6 @@
 from __future__ import annotations
 
 import os
-import re
 import time
 from contextlib import suppress
 
@@ -63,12 +62,6 @@ def numbers_in(path: str) -> list[int]:
     with suppress(ValueError):
         return [int(word) for word in text_of(path).split()]
     return []
-
-
-def mounts() -> list[tuple[str, str]]:
-    """Return the device ("major:minor") and the directory of each mount, without touching them."""
-    rows = [line.split(" ") for line in text_of("/proc/self/mountinfo").split("\n") if line]
-    return [(row[2], re.sub(r"\\(\d{3})", lambda m: chr(int(m[1], 8)), row[4])) for row in rows]
 
 
 def names_in(directory: str) -> list[str]:

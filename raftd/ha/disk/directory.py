@@ -12,7 +12,8 @@ from pathlib import Path
 
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
-from raftd.ha.base.plain_files import mounts, names_in
+from raftd.ha.base.mount_table import read_mounts
+from raftd.ha.base.plain_files import names_in
 from raftd.ha.disk import contents
 from raftd.ha.disk import copy as copies
 from raftd.ha.disk.copy import Copy
@@ -49,7 +50,7 @@ def check_unused(path: str) -> None:
         reason = "is needed by the system: choose the service's own data directory"
     elif Path(path).exists() and not Path(path).is_dir():
         reason = "is not a directory: choose the service's data directory"
-    elif inner := [each for _, each in mounts() if Path(each).is_relative_to(path)]:
+    elif inner := _mount_points_in(path):
         reason = f"has a file system mounted on {inner[0]}: unmount it first"
     elif users := users_of(path):
         reason = (
@@ -119,3 +120,8 @@ def clear(copy: Copy) -> None:
     path.mkdir(parents=True)
     run("sync", str(path.parent))
     copies.write_file(done, "")
+
+
+def _mount_points_in(path: str) -> list[str]:
+    mount_points = [mount.directory for mount in read_mounts()]
+    return [point for point in mount_points if Path(point).is_relative_to(path)]

@@ -10,7 +10,8 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 
 from raftd.ha.base.failure import Failure
-from raftd.ha.base.plain_files import names_in, text_of
+from raftd.ha.base.mount_table import Mount, read_mounts
+from raftd.ha.base.plain_files import names_in
 from raftd.ha.disk.drbd import run
 
 # nsenter would run the namespace's own umount as root, which the namespace's owner can replace.
@@ -40,7 +41,7 @@ def evict(device: str, directory: str, kill: Callable[[str], None]) -> None:
             if is_inherited:
                 namespace = f"/proc/{pids[0]}/ns/mnt"
                 run(sys.executable, "-ISc", _UNMOUNT, namespace, directory, timeout_s=10)
-        if any(each[0] == device for each in _mounts(pids[0])):
+        if any(mount.device == device for mount in read_mounts(f"/proc/{pids[0]}")):
             for pid in pids:
                 kill(pid)
 
@@ -52,15 +53,18 @@ def _namespaces(device: str, directory: str) -> Iterator[tuple[list[str], bool]]
     for pid in filter(str.isdecimal, names_in("/proc")):
         with suppress(OSError):
             found.setdefault(os.readlink(f"/proc/{pid}/ns/mnt"), []).append(pid)
-    roots = {each for each in _mounts("self") if each[2] == "/"}
+    own_roots = _root_file_systems(read_mounts())
     for pids in found.values():
-        if {"1", str(os.getpid())}.isdisjoint(pids):
-            mounts = _mounts(pids[0])
-            if own := [each for each in mounts if each[0] == device]:
-                yield pids, own == [(device, "/", directory)] and not roots.isdisjoint(mounts)
+        if "1" in pids or str(os.getpid()) in pids:
+            continue
+        mounts = read_mounts(f"/proc/{pids[0]}")
+        disk_mounts = [(mount.root, mount.directory) for mount in mounts if mount.device == device]
+        if not disk_mounts:
+            continue
+        has_host_root = not own_roots.isdisjoint(_root_file_systems(mounts))
+        yield pids, has_host_root and disk_mounts == [("/", directory)]
 
 
-def _mounts(pid: str) -> list[tuple[str, ...]]:
-    """Return the device, the mounted subdirectory and the mount point of a process's mounts."""
-    lines = text_of(f"/proc/{pid}/mountinfo").split("\n")
-    return [tuple(each.split(" ")[2:5]) for each in lines if each]
+def _root_file_systems(mounts: list[Mount]) -> set[tuple[str, str]]:
+    """Return the device and the mounted subdirectory of each mount at "/"."""
+    return {(mount.device, mount.root) for mount in mounts if mount.directory == "/"}

@@ -15,7 +15,8 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from raftd.ha.base.failure import Failure
-from raftd.ha.base.plain_files import DRBD_MAJOR, mounts, names_in, text_of
+from raftd.ha.base.mount_table import read_mounts
+from raftd.ha.base.plain_files import DRBD_MAJOR, names_in, text_of
 from raftd.ha.base.programs import run
 from raftd.ha.disk import copy as copies
 from raftd.ha.disk.copy import Copy
@@ -69,7 +70,8 @@ def exports(copy: Copy) -> list[Export]:
     found = configured()
     if is_running():
         found += _read("/var/lib/nfs/etab", "/proc/net/rpc/nfsd.export/content")
-    places = [path for device, path in mounts() if device == f"{DRBD_MAJOR}:{copy.minor}"]
+    device = f"{DRBD_MAJOR}:{copy.minor}"
+    places = [mount.directory for mount in read_mounts() if mount.device == device]
     return [each for each in found if any(map(each.reaches, [copy.record.directory, *places]))]
 
 

@@ -11,7 +11,8 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from raftd.ha.base.failure import Failure
-from raftd.ha.base.plain_files import DRBD_MAJOR, mounts, names_in, text_of
+from raftd.ha.base.mount_table import read_mounts
+from raftd.ha.base.plain_files import DRBD_MAJOR, names_in, text_of
 from raftd.ha.disk import namespaces, nfs
 from raftd.ha.disk.clock import Clock
 from raftd.ha.disk.copy import Copy
@@ -46,7 +47,7 @@ def demote(copy: Copy, clock: Clock) -> None:
 def _unmount(copy: Copy) -> None:
     """Unmount the disk on the host, or in other namespaces if the host no longer has it."""
     device = f"{DRBD_MAJOR}:{copy.minor}"
-    directories = [directory for each, directory in mounts() if each == device]
+    directories = [mount.directory for mount in read_mounts() if mount.device == device]
     for each in reversed(directories):
         with suppress(Failure):  # Any user can lock the table that umount would update.
             run("umount", "--no-mtab", "--recursive", each, timeout_s=10)

@@ -16,6 +16,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from raftd.boot_id import compact_boot_id
 from raftd.client.protocol import KV, LEASES
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
@@ -75,7 +76,7 @@ class Job:
                 known = losses.Losses(self._session)
                 now_ms, is_leaders = self._time_ms(known.status)
                 record = {"run": run, "every_ms": self._every_ms, "started_ms": now_ms}
-                record["boot"] = losses.this_boot()
+                record["boot"] = compact_boot_id()
                 if not is_leaders:  # raftctl 0.2 would take the time of the log entry
                     record["period_began_ms"] = now_ms
                 if waits:

@@ -13,6 +13,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from raftd.boot_id import compact_boot_id
 from raftd.client.protocol import NODE
 from raftd.ha.cluster import encoding, keys
 from raftd.ha.cluster.session import Session
@@ -25,13 +26,6 @@ if TYPE_CHECKING:
 _STATUS_TIMEOUT_MS = 1000
 
 
-def this_boot() -> str:
-    """Return this host's boot ID, or an empty string if a sandbox hides it."""
-    with suppress(OSError):
-        return Path("/proc/sys/kernel/random/boot_id").read_text().strip().replace("-", "")
-    return ""
-
-
 def this_process() -> str:
     """Return this process as "PID namespace:PID", because containers may share a boot ID."""
     with suppress(OSError):
@@ -42,7 +36,7 @@ def this_process() -> str:
 def is_alive(run: Run) -> bool | None:
     """Return whether the run's raftctl process is alive, or None if none is visible from here."""
     space, _, pid = run.process.partition(":")
-    if not (run.boot and run.boot == this_boot() and this_process().startswith(f"{space}:")):
+    if not (run.boot and run.boot == compact_boot_id() and this_process().startswith(f"{space}:")):
         return None
     try:
         os.kill(int(pid), 0)
@@ -79,7 +73,7 @@ class Losses:
         return Sighting(silent_ms=silent_ms, boot=run.boot and self._later_boot(run))
 
     def _later_boot(self, run: Run) -> str:
-        if run.node == self.status["node"] and (boot := this_boot()):
+        if run.node == self.status["node"] and (boot := compact_boot_id()):
             return boot
         item = self._boots.get(f"{BOOTS}{run.node}".encode())
         if item is None or item["modified"] < run.revision:

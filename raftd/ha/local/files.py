@@ -46,9 +46,9 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from raftd.ha.base.margins import Margins
+from raftd.ha.base.mount_table import read_mounts
 from raftd.ha.base.plain_files import (
     DRBD_MAJOR,
-    mounts,
     names_in,
     numbers_in,
     overwrite,
@@ -369,8 +369,10 @@ class Files(FenceFiles):
 
     def drbd_mounts(self) -> list[str]:
         """Return the directories on which a DRBD device is mounted."""
-        found = mounts() if os.path.exists(f"{self._top}/proc/drbd") else []
-        return [path for device, path in found if device.startswith(f"{DRBD_MAJOR}:")]
+        if not os.path.exists(f"{self._top}/proc/drbd"):
+            return []
+        drbd_prefix = f"{DRBD_MAJOR}:"
+        return [mount.directory for mount in read_mounts() if mount.device.startswith(drbd_prefix)]
 
     def conflicts(self, ip: str) -> list[str]:
         """Return the MAC addresses of other devices that use `ip`: see raftd.ha.address.main."""

@@ -14,6 +14,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
+from raftd.boot_id import read_boot_id
 from raftd.ha.base import programs
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -22,7 +23,6 @@ from raftd.ha.base.programs import ProgramFailed
 CHECKS = Path("/etc/raftd/healthy.d")
 TIMER = "raftd-reboot.timer"
 _NEEDS_REBOOT = Path("/run/reboot-required")
-_BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 _LOCK = Path("/run/raftd-reboot.lock")
 _PACKAGES = Path("/var/lib/dpkg/lock-frontend")
 _LOGIND = ("org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager")
@@ -50,7 +50,7 @@ class RebootHost:
         time.sleep(seconds)
 
     def boot_id(self) -> str:
-        return _BOOT_ID.read_text().strip()
+        return read_boot_id()
 
     def needs_reboot(self) -> bool:
         return _NEEDS_REBOOT.exists()

@@ -17,8 +17,8 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from functools import cache
 from itertools import islice
-from typing import NamedTuple
 
+from raftd.ha.base.mount_table import Mount, read_mounts
 from raftd.ha.base.plain_files import DRBD_MAJOR, text_of
 from raftd.ha.base.text import clean
 from raftd.ha.systemd.unit import unescaped
@@ -35,16 +35,6 @@ _NOT_DATA = (
 )
 
 
-class _Mount(NamedTuple):
-    id: str
-    device: str
-    root: str
-    """The directory within the file system that is mounted."""
-    directory: str
-    is_writable: bool
-    kind: str
-
-
 def directories(
     processes: Iterable[Iterable[int]], units: Iterable[str], proc: str = "/proc"
 ) -> list[str]:
@@ -52,7 +42,7 @@ def directories(
 
     `processes` has the PIDs of each unit. The mounts among `units` move with the set."""
     moving = [f"/{unescaped(each)}" for each in units if each.endswith(".mount")]
-    found, table = set[str](), cache(_mount_table)
+    found, table = set[str](), cache(read_mounts)
     viewers = {os.readlink(f"{proc}/self/ns/mnt"): f"{proc}/self"}
     for process in (f"{proc}/{pid}" for pids in processes for pid in islice(pids, _MAX_PROCESSES)):
         with suppress(OSError):  # the process has exited
@@ -64,17 +54,6 @@ def directories(
                     found.update(_data_directory(process, link, on_host, flags))
     topmost = [a for a in found if not any(a.startswith(f"{b}/") for b in found)]
     return sorted(map(clean, topmost))[:_MAX_DIRECTORIES]
-
-
-def _mount_table(process: str) -> list[_Mount]:
-    def decoded(path: str) -> str:
-        return re.sub(r"\\(\d{3})", lambda m: chr(int(m[1], 8)), path) if "\\" in path else path
-
-    rows = [line.split(" ") for line in text_of(f"{process}/mountinfo").split("\n") if line]
-    return [
-        _Mount(r[0], r[2], decoded(r[3]), decoded(r[4]), r[5][:2] == "rw", r[r.index("-") + 1])
-        for r in rows
-    ]
 
 
 def _candidates(process: str, root: str) -> Iterator[tuple[str, str, int, str]]:
@@ -95,7 +74,7 @@ def _may_be_data(path: str) -> bool:
     return not re.search(_NOT_DATA, path.lower())
 
 
-def _host_path(path: str, mounts: list[_Mount], host: list[_Mount], moving: Collection[str]) -> str:
+def _host_path(path: str, mounts: list[Mount], host: list[Mount], moving: Collection[str]) -> str:
     """Translate a path in a process's `mounts`. Return an empty string unless it stays behind."""
     above = [each for each in reversed(mounts) if _is_inside(path, each.directory)]
     mount = max(above, key=lambda each: len(each.directory), default=None)

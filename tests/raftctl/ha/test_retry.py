@@ -5,6 +5,7 @@ import subprocess
 
 import pytest
 
+from raftd.boot_id import compact_boot_id
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.jobs import drop_in, losses
@@ -64,7 +65,7 @@ def test_only_a_lost_run_without_an_end_is_repeated(raftctl, store, daemon, memb
 def test_its_own_host_sees_that_raftctl_was_killed(raftctl, store):
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as waits:
         process = f"{losses.this_process().split(':')[0]}:{waits.pid}"
-        record = {"run": "a", "every_ms": HOUR_MS, "boot": losses.this_boot(), "process": process}
+        record = {"run": "a", "every_ms": HOUR_MS, "boot": compact_boot_id(), "process": process}
         store.put(json.dumps(record))
         assert raftctl(*RETRY).code == ExitCode.NOT_DUE
     assert runs(raftctl)[0]["lost"] == "its raftctl process has exited"

@@ -6,6 +6,7 @@ import subprocess
 import pytest
 
 from raftd.ha.base.failure import Failure
+from raftd.ha.base.mount_table import Mount
 from raftd.ha.disk import nfs, release
 from raftd.ha.disk.copy import write_file
 from raftd.ha.disk.nfs_review import review
@@ -40,7 +41,11 @@ OUTPUTS = {
 def _server(host, monkeypatch):
     monkeypatch.setattr(settings, "DIRECTORY", str(host.top))
     monkeypatch.setattr(os, "geteuid", os.getuid)  # the owner of the settings file
-    monkeypatch.setattr(nfs, "mounts", lambda: [("147:100", "/export/bound"), ("8:1", "/home")])
+    mounts = [
+        Mount("1", "147:100", "/", "/export/bound", is_writable=True, kind="ext4"),
+        Mount("2", "8:1", "/", "/home", is_writable=True, kind="ext4"),
+    ]
+    monkeypatch.setattr(nfs, "read_mounts", lambda: mounts)
     host.arrange(FROZEN)
     configure(host)
 
