@@ -4,12 +4,12 @@ The copy on node1 is the only current one, and is resynchronizing the copy on no
 the disk also has a stable device name, a bad block and a service that uses it.
 """
 
-from tests.compatibility.upgrade.releases import FIFTH, SEVENTH, SIXTH, run_python
+from tests.compatibility.upgrade.releases import V0_4_0, V0_5_0, V0_6_0, run_python
 
 _PREPARE = {
-    FIFTH: "from raftctl.disk import copy, store; clock = ()",
-    SIXTH: "from raftd.ha.disk import copy, store; clock = (copy.Clock(),)",
-    SEVENTH: "from raftd.ha.disk import copy, store; clock = (copy.Clock(),)",
+    V0_4_0: "from raftctl.disk import copy, store; clock = ()",
+    V0_5_0: "from raftd.ha.disk import copy, store; clock = (copy.Clock(),)",
+    V0_6_0: "from raftd.ha.disk import copy, store; clock = (copy.Clock(),)",
 }
 _ADD = """
 import sys
@@ -48,5 +48,5 @@ with Client() as client:
 
 def add(release, node, directory):
     """Write the records of the disk "shop", and save node1's settings in `directory`."""
-    program = _PREPARE[release] + _ADD + ("" if release == FIFTH else _SINCE_0_5)
+    program = _PREPARE[release] + _ADD + ("" if release == V0_4_0 else _SINCE_0_5)
     run_python(release, node, "-c", program, directory, node.socket)

@@ -17,10 +17,10 @@ from contextlib import ExitStack, suppress
 
 from tests.compatibility.upgrade.releases import (
     CURRENT,
-    FIFTH,
-    FOURTH,
-    SEVENTH,
-    SIXTH,
+    V0_3_0,
+    V0_4_0,
+    V0_5_0,
+    V0_6_0,
     python,
     run_python,
 )
@@ -32,18 +32,18 @@ from raftd.ha.fence.files import WatchdogFiles
 from raftd.ha.fence.feeder import TURN_S, WatchdogFeeder
 """
 _IMPORTS = {
-    FOURTH: """
+    V0_3_0: """
 from raftctl.fence.device import Device
 from raftctl.fence.files import KeeperFiles as WatchdogFiles
 from raftctl.fence.keeper import TURN_S, Keeper as WatchdogFeeder
 """,
-    FIFTH: """
+    V0_4_0: """
 from raftctl.fence.device import Device
 from raftctl.fence.files import WatchdogFiles
 from raftctl.fence.keeper import TURN_S, WatchdogFeeder
 """,
-    SIXTH: _IMPORTS_SINCE_0_5,
-    SEVENTH: _IMPORTS_SINCE_0_5,
+    V0_5_0: _IMPORTS_SINCE_0_5,
+    V0_6_0: _IMPORTS_SINCE_0_5,
     CURRENT: _IMPORTS_SINCE_0_5,
 }
 _DAEMON = """

@@ -13,13 +13,15 @@ import pytest
 
 from tests.support.paths import REPOSITORY
 
-FIRST, SECOND, THIRD, FOURTH, FIFTH = "965bcf1", "caec2c7", "7e25d16", "d46ed30", "b5189a5"
-"""The commits of the two releases called 0.1.0, and of 0.2.0, 0.3.0 and 0.4.0."""
-SIXTH = "1f094ba"
-"""The commit of 0.5.0."""
-SEVENTH = "e81772d"
-"""The commit of 0.6.0."""
-PREVIOUS = SEVENTH
+# The commit of each release. Two releases with different data formats were both called 0.1.0.
+V0_1_0A = "965bcf1"
+V0_1_0B = "caec2c7"
+V0_2_0 = "7e25d16"
+V0_3_0 = "d46ed30"
+V0_4_0 = "b5189a5"
+V0_5_0 = "1f094ba"
+V0_6_0 = "e81772d"
+PREVIOUS = V0_6_0
 """The latest release, from which most users will upgrade."""
 REQUIRED = "RAFTD_TESTS_REQUIRED"
 GIT_DIRECTORY = REPOSITORY / ".git"

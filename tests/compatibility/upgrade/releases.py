@@ -14,19 +14,27 @@ import pytest
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.state_machine import features
 from tests.compatibility.upgrade import history
-from tests.compatibility.upgrade.history import FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD
+from tests.compatibility.upgrade.history import (
+    V0_1_0A,
+    V0_1_0B,
+    V0_2_0,
+    V0_3_0,
+    V0_4_0,
+    V0_5_0,
+    V0_6_0,
+)
 from tests.support.paths import REPOSITORY
 from tests.support.waiting import wait_until
 
 CURRENT = "current"
 LEVELS = {
-    FIRST: 1,
-    SECOND: 1,
-    THIRD: 2,
-    FOURTH: 3,
-    FIFTH: 4,
-    SIXTH: 4,
-    SEVENTH: 4,
+    V0_1_0A: 1,
+    V0_1_0B: 1,
+    V0_2_0: 2,
+    V0_3_0: 3,
+    V0_4_0: 4,
+    V0_5_0: 4,
+    V0_6_0: 4,
     CURRENT: features.SUPPORTED,
 }
 """The feature level that each supports."""

@@ -17,14 +17,14 @@ from tests.compatibility.upgrade.agents import Agents
 from tests.compatibility.upgrade.elections import despite_elections
 from tests.compatibility.upgrade.fencing import Fencing
 from tests.compatibility.upgrade.releases import (
-    FIFTH,
-    FIRST,
-    FOURTH,
     LEVELS,
-    SECOND,
-    SEVENTH,
-    SIXTH,
-    THIRD,
+    V0_1_0A,
+    V0_1_0B,
+    V0_2_0,
+    V0_3_0,
+    V0_4_0,
+    V0_5_0,
+    V0_6_0,
     install,
     raftctl,
     run,
@@ -89,7 +89,7 @@ def write(release, node, random, rounds=12):
             value = random.randbytes(random.choice((0, 1, 20)))
             revision = call(client, "KV.Put", key=key, value=value)["revision"]
             key = random.choice((key, other))
-            if release == FIRST:
+            if release == V0_1_0A:
                 tests = {"expected_revision": revision}, {"expected_value": value}, {"absent": True}
                 change = random.choice(({"value": b"swapped"}, {}))
                 call(client, "KV.CompareAndSet", key=key, **random.choice(tests), **change)
@@ -105,7 +105,7 @@ def write(release, node, random, rounds=12):
 
 
 def log_tail(release, node, count):
-    everything = "" if release == FIRST else "--all"
+    everything = "" if release == V0_1_0A else "--all"
     return raftctl(release, node, f"log tail -n {count} {everything}")
 
 
@@ -144,7 +144,7 @@ def uneven(release, cluster, random):
     write(release, first, random)
     with first.client() as client:
         call(client, "KV.Put", key=b"large", value=bytes(range(256)) * 3900)
-        if release != FIRST:
+        if release != V0_1_0A:
             lease = call(client, "Leases.Grant", ttl_ms=NEVER)["lease"]
             call(client, "KV.Put", key=b"leased", value=b"", lease=lease)
     wait_for_check(release, second)
@@ -287,14 +287,14 @@ def young(release, cluster, random):
 
 def skipped(_, cluster, random):
     """The second release has skipped the commands of the first, and has served clients."""
-    lost = _live(FIRST, cluster, random, checks=False)
-    return {"keys": _live(SECOND, cluster, random, checks=True), "skipped": lost}
+    lost = _live(V0_1_0A, cluster, random, checks=False)
+    return {"keys": _live(V0_1_0B, cluster, random, checks=True), "skipped": lost}
 
 
 def refused(_, cluster, random):
     """The second release has replaced the state of the first, and then stopped at its check."""
-    keys = _live(FIRST, cluster, random, checks=True)
-    install(SECOND, *cluster)
+    keys = _live(V0_1_0A, cluster, random, checks=True)
+    install(V0_1_0B, *cluster)
     cluster["node1"].start()
     cluster["node1"].wait_for_exit(65)
     return {"keys": keys}
@@ -302,9 +302,9 @@ def refused(_, cluster, random):
 
 def returned(_, cluster, random):
     """The administrator saw that the second release had no keys, and went back to the first."""
-    _live(FIRST, cluster, random, checks=False)
-    _live(SECOND, cluster, random, checks=False)
-    return {"keys": _live(FIRST, cluster, random, checks=True)}
+    _live(V0_1_0A, cluster, random, checks=False)
+    _live(V0_1_0B, cluster, random, checks=False)
+    return {"keys": _live(V0_1_0A, cluster, random, checks=True)}
 
 
 def _live(release, cluster, random, *, checks, stop=True):
@@ -327,17 +327,17 @@ def _live(release, cluster, random, *, checks, stop=True):
 SCENARIOS = {
     f"{release}-{scenario.__name__}": (release, size, scenario)
     for size, scenario, releases in (
-        (3, uneven, (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH)),
-        (1, restored, (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH)),
-        (1, young, (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH)),
-        (3, joined, (THIRD, FOURTH, FIFTH, SIXTH, SEVENTH)),
-        (3, serving, (FOURTH, FIFTH, SIXTH, SEVENTH)),
-        (1, replicating, (FIFTH, SIXTH, SEVENTH)),
-        (3, checking, (SIXTH, SEVENTH)),
-        (3, holding, (SEVENTH,)),
-        (3, skipped, (SECOND,)),
-        (1, refused, (SECOND,)),
-        (1, returned, (FIRST,)),
+        (3, uneven, (V0_1_0A, V0_1_0B, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0)),
+        (1, restored, (V0_1_0A, V0_1_0B, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0)),
+        (1, young, (V0_1_0A, V0_1_0B, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0)),
+        (3, joined, (V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0)),
+        (3, serving, (V0_3_0, V0_4_0, V0_5_0, V0_6_0)),
+        (1, replicating, (V0_4_0, V0_5_0, V0_6_0)),
+        (3, checking, (V0_5_0, V0_6_0)),
+        (3, holding, (V0_6_0,)),
+        (3, skipped, (V0_1_0B,)),
+        (1, refused, (V0_1_0B,)),
+        (1, returned, (V0_1_0A,)),
     )
     for release in releases
 }

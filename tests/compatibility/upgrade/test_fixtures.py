@@ -20,13 +20,13 @@ from raftd.state_machine.sqlite import SqliteState
 from raftd.state_machine.state_hash import context_of
 from raftd.storage.disk import Disk, DiskFull, StorageFailed
 from tests.compatibility.upgrade.releases import (
-    FIFTH,
-    FIRST,
-    FOURTH,
-    SECOND,
-    SEVENTH,
-    SIXTH,
-    THIRD,
+    V0_1_0A,
+    V0_1_0B,
+    V0_2_0,
+    V0_3_0,
+    V0_4_0,
+    V0_5_0,
+    V0_6_0,
 )
 from tests.compatibility.upgrade.scenarios import SCENARIOS
 from tests.compatibility.upgrade.stored import content, keys_in, unpack, upgraded
@@ -50,9 +50,9 @@ def raftd(*words):
     ("name", "level"),
     [
         *(case(name, features.SUPPORTED) for name in SCENARIOS if name not in NEEDS_TLS),
-        (f"{FIRST}-uneven", features.CHECKS),
-        (f"{THIRD}-uneven", features.RELEASE_0_2),
-        (f"{FOURTH}-serving", features.RELEASE_0_3),
+        (f"{V0_1_0A}-uneven", features.CHECKS),
+        (f"{V0_2_0}-uneven", features.RELEASE_0_2),
+        (f"{V0_3_0}-serving", features.RELEASE_0_3),
     ],
 )
 async def test_all_nodes_end_with_the_same_keys_and_hashes(autojump_clock, tmp_path, name, level):
@@ -69,7 +69,7 @@ async def test_all_nodes_end_with_the_same_keys_and_hashes(autojump_clock, tmp_p
 
 async def test_the_history_of_old_keys_is_trimmed_and_not_wrong(autojump_clock, tmp_path):
     """A key was deleted after the last put, and no event says so."""
-    last_put = max(revision for *_, revision in unpack(f"{FIRST}-young", tmp_path)["keys"])
+    last_put = max(revision for *_, revision in unpack(f"{V0_1_0A}-young", tmp_path)["keys"])
     async with upgraded(tmp_path, ["node1"]) as cluster:
         host = cluster["node1"]
         answer = host.store.read(commands.encode(queries.Following(b"", True, last_put)))
@@ -78,7 +78,7 @@ async def test_the_history_of_old_keys_is_trimmed_and_not_wrong(autojump_clock, 
         assert (entry.node, entry.what) == ("node1", "put last, 3 bytes")
 
 
-@pytest.mark.parametrize("release", [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH])
+@pytest.mark.parametrize("release", [V0_1_0A, V0_1_0B, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0])
 def test_a_backup_is_restored(tmp_path, release):
     expected = unpack(f"{release}-uneven", tmp_path)
     config = tmp_path / "new.toml"
@@ -116,7 +116,7 @@ def keys_after_start(directory):
 
 @pytest.mark.parametrize("has_state", [True, False])
 def test_skipped_commands_stay_skipped_and_their_keys_are_kept(tmp_path, caplog, has_state):
-    expected, directory = unpack(f"{SECOND}-skipped", tmp_path), tmp_path / "node1"
+    expected, directory = unpack(f"{V0_1_0B}-skipped", tmp_path), tmp_path / "node1"
     if not has_state:
         shutil.rmtree(directory / "state")
     assert keys_after_start(directory) == expected["keys"]
@@ -127,8 +127,8 @@ def test_skipped_commands_stay_skipped_and_their_keys_are_kept(tmp_path, caplog,
     assert "put last" in raftd("inspect", directory / KEPT, "--entries", "1-30")
 
 
-LONG = (f"{FIRST}-restored", f"{FIRST}-returned", f"{SECOND}-skipped", f"{SECOND}-refused")
-MIGRATED = [f"{FIRST}-young", *(pytest.param(name, marks=pytest.mark.long) for name in LONG)]
+LONG = (f"{V0_1_0A}-restored", f"{V0_1_0A}-returned", f"{V0_1_0B}-skipped", f"{V0_1_0B}-refused")
+MIGRATED = [f"{V0_1_0A}-young", *(pytest.param(name, marks=pytest.mark.long) for name in LONG)]
 
 
 def before_each(patch, action, *functions):

@@ -17,7 +17,7 @@ from raftd.ha.local.files import Files
 from raftd.workloads import agents, keys, mutes
 from tests.compatibility.upgrade.agents import TTL_S
 from tests.compatibility.upgrade.health import CHECK
-from tests.compatibility.upgrade.releases import SEVENTH
+from tests.compatibility.upgrade.releases import V0_6_0
 from tests.compatibility.upgrade.stored import unpack_with_hosts, upgraded
 
 UNIT = "app.service"
@@ -26,7 +26,7 @@ HOUR_MS = 3_600_000
 
 @pytest.fixture(autouse=True)
 def expected(tmp_path):
-    return unpack_with_hosts(f"{SEVENTH}-holding", tmp_path)
+    return unpack_with_hosts(f"{V0_6_0}-holding", tmp_path)
 
 
 def files_of(directory, node):

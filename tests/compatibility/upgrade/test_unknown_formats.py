@@ -16,7 +16,7 @@ from raftd.storage.backup import Backup
 from raftd.storage.disk import Disk
 from raftd.storage.files import REAL_FILES
 from raftd.wire import record
-from tests.compatibility.upgrade.releases import CURRENT, SECOND
+from tests.compatibility.upgrade.releases import CURRENT, V0_1_0B
 from tests.compatibility.upgrade.scenarios import cluster_of
 from tests.compatibility.upgrade.stored import content, keys_in, unpack
 from tests.raftd.node.cluster import running, until
@@ -27,7 +27,7 @@ pytestmark = pytest.mark.system
 
 @pytest.fixture
 def node(tmp_path):
-    unpack(f"{SECOND}-young", tmp_path)
+    unpack(f"{V0_1_0B}-young", tmp_path)
     with cluster_of(CURRENT, 1) as cluster:
         shutil.move(tmp_path / "node1", cluster["node1"].data)
         yield cluster["node1"]

@@ -77,7 +77,7 @@ def main() -> None:
         prog="python -m tests.hosts.package.earlier",
         description="Build the Debian packages of earlier releases, unless they are cached.",
     )
-    needed = [history.FOURTH, history.FIFTH, history.PREVIOUS]
+    needed = [history.V0_3_0, history.V0_4_0, history.PREVIOUS]
     parser.add_argument("commits", nargs="*", default=needed, metavar="COMMIT")
     for commit in parser.parse_args().commits:
         if reason := history.why_missing(commit):

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.compatibility.upgrade.history import FOURTH
+from tests.compatibility.upgrade.history import V0_3_0
 from tests.hosts.package import debian, earlier
 from tests.hosts.package.elected import moves_from
 from tests.hosts.package.hosts import Hosts
@@ -182,7 +182,7 @@ def test_an_unprotected_client_is_reported_and_its_stop_commands_are_spared(host
     host.until(f"! {WORKS}")
 
 
-@pytest.mark.parametrize("hosts", [FOURTH], indirect=True)
+@pytest.mark.parametrize("hosts", [V0_3_0], indirect=True)
 def test_an_agent_of_0_3_is_reported_until_it_is_replaced(hosts):
     follow_recipe(hosts, "Docker", has_units_add=False)
     container = hosts["node1"].sh(WORKS)

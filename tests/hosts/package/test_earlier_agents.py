@@ -11,7 +11,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.compatibility.upgrade.history import FOURTH, THIRD
+from tests.compatibility.upgrade.history import V0_2_0, V0_3_0
 from tests.hosts.chaos.shapes import KEEPER, WATCHDOG
 from tests.hosts.chaos.watchdog import Watchdog
 from tests.hosts.package import debian
@@ -60,7 +60,7 @@ def fail_over(hosts, holder, following):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("old_hosts", [THIRD], indirect=True)
+@pytest.mark.parametrize("old_hosts", [V0_2_0], indirect=True)
 def test_old_and_new_agents_exclude_each_other_and_a_new_one_takes_over(old_hosts):
     hosts = old_hosts
     for host in hosts.values():
@@ -180,7 +180,7 @@ def what_must_not_change(hosts):
     }
 
 
-@pytest.mark.parametrize("old_hosts", [FOURTH], indirect=True)
+@pytest.mark.parametrize("old_hosts", [V0_3_0], indirect=True)
 @pytest.mark.parametrize("system", ONLY_THE_FIRST_IS_SHORT, indirect=True)
 def test_preferences_and_a_fenced_set_outlive_the_upgrade_from_0_3(old_hosts):
     hosts = old_hosts

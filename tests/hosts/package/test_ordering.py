@@ -37,7 +37,7 @@ systemctl enable --now raftd@node1 raftd-replica@nfs raftd-replica@dns
 """
 
 
-@pytest.mark.parametrize("release", [None, history.SIXTH])
+@pytest.mark.parametrize("release", [None, history.V0_5_0])
 def test_neither_a_new_nor_an_upgraded_setup_has_a_cycle(system, shared, tmp_path, release):
     base = debian.system(system.name.partition("-")[0], "nfs-kernel-server", "dnsmasq")
     package = earlier.package_of(release) if release else shared / "raftd.deb"

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from tests.compatibility.upgrade.history import SEVENTH
+from tests.compatibility.upgrade.history import V0_6_0
 from tests.hosts.package import earlier
 from tests.hosts.package.test_sets import SLEEPS, active, install
 
@@ -92,7 +92,7 @@ def test_a_shared_helper_is_reported_until_the_second_set_is_gone(host):
 @pytest.mark.long
 def test_an_upgrade_guards_helpers_under_an_old_agent_and_can_be_rolled_back(machine, shared):
     host = machine
-    shutil.copy(earlier.package_of(SEVENTH), shared / "unguarded.deb")
+    shutil.copy(earlier.package_of(V0_6_0), shared / "unguarded.deb")
     host.sh("dpkg -i /shared/unguarded.deb")
     install(host, units_of("db"))
     become_standby(host)

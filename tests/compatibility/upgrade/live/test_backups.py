@@ -6,10 +6,10 @@ import pytest
 
 from tests.compatibility.upgrade.releases import (
     CURRENT,
-    FIFTH,
-    FOURTH,
-    SEVENTH,
-    SIXTH,
+    V0_3_0,
+    V0_4_0,
+    V0_5_0,
+    V0_6_0,
     attempt,
     marked_long,
     raftctl,
@@ -18,7 +18,7 @@ from tests.compatibility.upgrade.scenarios import cluster_of
 from tests.support.waiting import wait_until
 
 
-@pytest.mark.parametrize("earlier", [FOURTH, *marked_long(FIFTH, SIXTH), SEVENTH])
+@pytest.mark.parametrize("earlier", [V0_3_0, *marked_long(V0_4_0, V0_5_0), V0_6_0])
 @pytest.mark.parametrize("old_part", ["command", "daemon"])
 def test_save_works_across_releases(earlier, old_part, tmp_path):
     command = earlier if old_part == "command" else CURRENT

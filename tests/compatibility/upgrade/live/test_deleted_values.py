@@ -7,7 +7,7 @@ import pytest
 
 from raftd.state_machine.content_hash import content_hash
 from raftd.state_machine.kv.schema import TABLES
-from tests.compatibility.upgrade.releases import CURRENT, SIXTH, install, raftctl
+from tests.compatibility.upgrade.releases import CURRENT, V0_5_0, install, raftctl
 from tests.compatibility.upgrade.scenarios import cluster_of
 from tests.support.waiting import wait_until
 from tests.system.test_state import fill
@@ -22,12 +22,12 @@ def measure(node):
 
 @pytest.mark.long
 def test_all_nodes_free_the_same_values():
-    with cluster_of(SIXTH, 3, limits={"history_bytes": 1 << 20}).start() as cluster:
+    with cluster_of(V0_5_0, 3, limits={"history_bytes": 1 << 20}).start() as cluster:
         node = cluster.wait_for_leader()
         fill(node, 5)
         fill(node, 24, 500_000, "big/")
-        raftctl(SIXTH, node, "kv delete --prefix big/")
-        wait_until(lambda: "trim" in raftctl(SIXTH, node, "log tail"), "0.5.0 has trimmed")
+        raftctl(V0_5_0, node, "kv delete --prefix big/")
+        wait_until(lambda: "trim" in raftctl(V0_5_0, node, "log tail"), "0.5.0 has trimmed")
         assert measure(node)[0] > 12e6
         node.stop()
         install(CURRENT, node)

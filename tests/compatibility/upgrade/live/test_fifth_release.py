@@ -11,7 +11,14 @@ import pytest
 
 from tests.compatibility.upgrade.elections import despite_elections
 from tests.compatibility.upgrade.live.steps import restart
-from tests.compatibility.upgrade.releases import CURRENT, FIFTH, SEVENTH, SIXTH, marked_long, python
+from tests.compatibility.upgrade.releases import (
+    CURRENT,
+    V0_4_0,
+    V0_5_0,
+    V0_6_0,
+    marked_long,
+    python,
+)
 from tests.compatibility.upgrade.scenarios import cluster_of, wait_for_level
 from tests.support.daemons.client import CallError, NoAnswer, NoConnection
 from tests.support.daemons.holder import Holder
@@ -31,7 +38,7 @@ with Client(timeout=60) as client, client.lock("app", ttl=10) as lock:
 """
 
 
-@pytest.mark.parametrize("earlier", [*marked_long(FIFTH, SIXTH), SEVENTH])
+@pytest.mark.parametrize("earlier", [*marked_long(V0_4_0, V0_5_0), V0_6_0])
 def test_old_and_new_voters_renew_a_direct_lease_and_let_it_expire(earlier):
     with cluster_of(earlier, 3).start() as cluster:
         first, second, third = cluster
@@ -60,7 +67,7 @@ def test_old_and_new_voters_renew_a_direct_lease_and_let_it_expire(earlier):
         wait_until(lambda: not leases(), "the lease expires", EXPIRY_PATIENCE_S)
 
 
-@pytest.mark.parametrize("earlier", [*marked_long(FIFTH, SIXTH), SEVENTH])
+@pytest.mark.parametrize("earlier", [*marked_long(V0_4_0, V0_5_0), V0_6_0])
 def test_a_rolling_upgrade_under_load_loses_no_lease(earlier):
     """Set UPGRADE_TTL_MS=2400 on an idle machine. The default survives a stall of the tests."""
     ttl_ms = int(os.environ.get("UPGRADE_TTL_MS", "10000"))

@@ -4,7 +4,7 @@ import json
 import subprocess
 
 from tests.compatibility.upgrade import history
-from tests.compatibility.upgrade.releases import CURRENT, SECOND, SIXTH, install, python
+from tests.compatibility.upgrade.releases import CURRENT, V0_1_0B, V0_5_0, install, python
 from tests.compatibility.upgrade.scenarios import cluster_of
 from tests.support.waiting import wait_until
 
@@ -19,15 +19,15 @@ def codes(node):
 
 
 def test_old_nodes_answer_and_old_jobs_are_judged():
-    history.require(SECOND)
+    history.require(V0_1_0B)
     with cluster_of(CURRENT, 3) as cluster:
         new, old, third = cluster
-        install(SECOND, old)
+        install(V0_1_0B, old)
         cluster.start().wait_until_writable(old)
-        raftctl(SECOND, old, "once", "report", "--every", "20h", "--", "false")
+        raftctl(V0_1_0B, old, "once", "report", "--every", "20h", "--", "false")
         wait_until(lambda: codes(new) >= {"versions-mixed", "job-failed"}, "both are found")
         wait_until(
-            lambda: json.loads(raftctl(SECOND, new, "status", "--check"))["state"] == "ok",
+            lambda: json.loads(raftctl(V0_1_0B, new, "status", "--check"))["state"] == "ok",
             "the old raftctl finds no fault",
         )
         third.kill()
@@ -43,11 +43,11 @@ def test_0_5_ignores_mutes():
             raftctl(CURRENT, old, "mute", code)
         return state(CURRENT, new) == "ok"
 
-    history.require(SIXTH)
+    history.require(V0_5_0)
     with cluster_of(CURRENT, 3) as cluster:
         new, old, _ = cluster
-        install(SIXTH, old)
+        install(V0_5_0, old)
         cluster.start().wait_until_writable(old)
         wait_until(mute_everything, "the warnings are muted")
-        wait_until(lambda: state(SIXTH, new) == state(CURRENT, old) == "warning", "both warn")
+        wait_until(lambda: state(V0_5_0, new) == state(CURRENT, old) == "warning", "both warn")
         wait_until(lambda: "ignores mutes" in raftctl(CURRENT, old, "mute", "disk-low"), "a note")

@@ -4,7 +4,7 @@ from random import Random
 
 from tests.compatibility.upgrade.live.checks import wait_until_equal
 from tests.compatibility.upgrade.live.steps import encrypted
-from tests.compatibility.upgrade.releases import CURRENT, FIRST, install, raftctl
+from tests.compatibility.upgrade.releases import CURRENT, V0_1_0A, install, raftctl
 from tests.compatibility.upgrade.scenarios import (
     add_member,
     cluster_of,
@@ -26,17 +26,17 @@ def upgrade(*nodes):
 
 
 def test_a_mixed_cluster_refuses_and_loses_nothing():
-    with encrypted(FIRST) as cluster:
+    with encrypted(V0_1_0A) as cluster:
         first, second, third = cluster
-        wait_for_level(FIRST, first)
-        write(FIRST, first, Random(1))
-        wait_for_check(FIRST, first)
+        wait_for_level(V0_1_0A, first)
+        write(V0_1_0A, first, Random(1))
+        wait_for_check(V0_1_0A, first)
         upgrade(first)
         first.wait_for_log(REFUSAL)
         second.wait_for_log("version 2 of the peer protocol")
         cluster.wait_for_leader([second, third])
-        write(FIRST, second, Random(2))
-        raftctl(FIRST, second, "snapshot take")
+        write(V0_1_0A, second, Random(2))
+        raftctl(V0_1_0A, second, "snapshot take")
         keys = keys_of(third)
         upgrade(second)
         cluster.wait_for_leader([first, second])
@@ -50,8 +50,8 @@ def test_a_mixed_cluster_refuses_and_loses_nothing():
 
 
 def test_a_new_member_refuses_until_the_others_are_upgraded():
-    with cluster_of(FIRST, 3).start() as cluster:
-        write(FIRST, cluster["node1"], Random(3))
+    with cluster_of(V0_1_0A, 3).start() as cluster:
+        write(V0_1_0A, cluster["node1"], Random(3))
         keys = keys_of(cluster["node1"])
         new = add_member(cluster, "node4", CURRENT)
         new.wait_for_log(REFUSAL)

@@ -12,11 +12,11 @@ from tests.compatibility.upgrade.live.checks import wait_until_equal
 from tests.compatibility.upgrade.live.steps import lead_and_serve, restart, transfer_leadership
 from tests.compatibility.upgrade.releases import (
     CURRENT,
-    FIFTH,
-    FOURTH,
     NOT_NOW,
-    SEVENTH,
-    SIXTH,
+    V0_3_0,
+    V0_4_0,
+    V0_5_0,
+    V0_6_0,
     attempt,
     marked_long,
     raftctl,
@@ -27,12 +27,12 @@ from tests.system.loopback import needs_namespaces
 
 
 def test_passwords_and_tokens_work_during_and_after_the_upgrade():
-    with cluster_of(FOURTH, 3, etcd={"allow_no_certificate": True}) as cluster:
-        site.form(FOURTH, cluster)
-        site.admit_client(FOURTH, cluster)
+    with cluster_of(V0_3_0, 3, etcd={"allow_no_certificate": True}) as cluster:
+        site.form(V0_3_0, cluster)
+        site.admit_client(V0_3_0, cluster)
         first, second, third = cluster
-        wait_for_level(FOURTH, first)
-        tokens = [passwords.admit(FOURTH, first)]
+        wait_for_level(V0_3_0, first)
+        tokens = [passwords.admit(V0_3_0, first)]
 
         def check_tokens():
             for node in cluster:
@@ -42,18 +42,18 @@ def test_passwords_and_tokens_work_during_and_after_the_upgrade():
         for node in cluster:
             restart(cluster, node, CURRENT)  # Now it knows the tokens only from the store.
             check_tokens()
-            transfer_leadership(FOURTH, node)
+            transfer_leadership(V0_3_0, node)
             tokens.append(passwords.log_in(node))
             check_tokens()
         wait_until_equal(cluster)
         tokens.append(passwords.log_in(second))
         check_tokens()
-        lead_and_serve(FOURTH, cluster, first)
+        lead_and_serve(V0_3_0, cluster, first)
 
         with passwords.client(third) as stranger:
             outcome = stranger.outcome("Authenticate", name=passwords.NAME, password="another")
             assert outcome == passwords.WRONG_PASSWORD
-        raftctl(FOURTH, first, f"clients add {passwords.NAME} --password", text="another")
+        raftctl(V0_3_0, first, f"clients add {passwords.NAME} --password", text="another")
         with passwords.client(first, tokens[0]) as login:
             wait_until(
                 lambda: login.outcome("Range", key=b"/login/first") == passwords.INVALID_TOKEN,
@@ -62,7 +62,7 @@ def test_passwords_and_tokens_work_during_and_after_the_upgrade():
 
 
 def test_a_mixed_cluster_lists_the_members_that_still_admit_a_removed_client():
-    with cluster_of(FOURTH, 3).start() as cluster:
+    with cluster_of(V0_3_0, 3).start() as cluster:
         first, _, third = cluster
         restart(cluster, first, CURRENT)
         raftctl(CURRENT, first, "clients add app --all", repeat_on=NOT_NOW)
@@ -87,7 +87,7 @@ def preference(release, node):
 
 def wait_for_renewal(earlier, fencing, holder):
     """Wait until the holder's agent has moved its deadline. The set must stay fenced meanwhile."""
-    longest_s = TTL_S if earlier == FOURTH else TTL_S + 10  # A direct lease gets a grace period.
+    longest_s = TTL_S if earlier == V0_3_0 else TTL_S + 10  # A direct lease gets a grace period.
 
     def deadline():
         found = fencing.deadline(holder)
@@ -111,7 +111,7 @@ def start_fenced_set(earlier, cluster):
 
 
 @needs_namespaces
-@pytest.mark.parametrize("earlier", [*marked_long(FOURTH, FIFTH, SIXTH), SEVENTH])
+@pytest.mark.parametrize("earlier", [*marked_long(V0_3_0, V0_4_0, V0_5_0), V0_6_0])
 def test_new_agents_take_over_a_fenced_set_without_a_restart(earlier):
     with cluster_of(earlier, 3).start() as cluster:
         first, _, third = cluster
@@ -142,7 +142,7 @@ def test_new_agents_take_over_a_fenced_set_without_a_restart(earlier):
 
 
 @needs_namespaces
-@pytest.mark.parametrize("earlier", [*marked_long(FOURTH, FIFTH, SIXTH), SEVENTH])
+@pytest.mark.parametrize("earlier", [*marked_long(V0_3_0, V0_4_0, V0_5_0), V0_6_0])
 def test_old_and_new_agents_follow_the_same_preference(earlier):
     with cluster_of(earlier, 3).start() as cluster:
         first, second, third = cluster

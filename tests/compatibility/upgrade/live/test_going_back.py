@@ -11,13 +11,13 @@ from tests.compatibility.upgrade.live.checks import wait_until_equal
 from tests.compatibility.upgrade.live.steps import lead_and_serve, restart
 from tests.compatibility.upgrade.releases import (
     CURRENT,
-    FIFTH,
-    FOURTH,
     LEVELS,
     NOT_NOW,
-    SEVENTH,
-    SIXTH,
-    THIRD,
+    V0_2_0,
+    V0_3_0,
+    V0_4_0,
+    V0_5_0,
+    V0_6_0,
     attempt,
     install,
     marked_long,
@@ -47,7 +47,7 @@ def restart_with_tap(cluster, node):
 
 
 @needs_namespaces
-@pytest.mark.parametrize("earlier", [THIRD, *marked_long(FOURTH, FIFTH, SIXTH), SEVENTH])
+@pytest.mark.parametrize("earlier", [V0_2_0, *marked_long(V0_3_0, V0_4_0, V0_5_0), V0_6_0])
 def test_a_mixed_cluster_uses_nothing_new_and_can_go_back(earlier):
     with cluster_of(earlier, 3) as cluster:
         site.form(earlier, cluster)

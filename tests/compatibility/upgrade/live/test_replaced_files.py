@@ -10,11 +10,11 @@ import pytest
 
 from tests.compatibility.upgrade.releases import (
     CURRENT,
-    FIFTH,
-    FOURTH,
-    SEVENTH,
-    SIXTH,
-    THIRD,
+    V0_2_0,
+    V0_3_0,
+    V0_4_0,
+    V0_5_0,
+    V0_6_0,
     marked_long,
     source,
 )
@@ -62,15 +62,15 @@ def late_imports(directory, release, modules):
 @pytest.mark.parametrize(
     ("release", "module", "expected"),
     [
-        (THIRD, "commands.elect", "main"),
-        (FOURTH, "commands.elect", "main toml_file"),
-        (FIFTH, "elect.main", "main problem_with toml_file"),
-        (THIRD, "commands.once", "child services"),
-        (FOURTH, "commands.once", "child services"),
-        (FIFTH, "commands.once", "child services Keys"),
-        *((release, "commands.top", "services") for release in (THIRD, FOURTH, FIFTH)),
-        *((release, "commands.reboot", "services") for release in (THIRD, FOURTH, FIFTH)),
-        (FIFTH, "commands.restart", "services Keys"),
+        (V0_2_0, "commands.elect", "main"),
+        (V0_3_0, "commands.elect", "main toml_file"),
+        (V0_4_0, "elect.main", "main problem_with toml_file"),
+        (V0_2_0, "commands.once", "child services"),
+        (V0_3_0, "commands.once", "child services"),
+        (V0_4_0, "commands.once", "child services Keys"),
+        *((release, "commands.top", "services") for release in (V0_2_0, V0_3_0, V0_4_0)),
+        *((release, "commands.reboot", "services") for release in (V0_2_0, V0_3_0, V0_4_0)),
+        (V0_4_0, "commands.restart", "services Keys"),
     ],
 )
 def test_a_running_process_finds_all_that_it_loads_later(tmp_path, release, module, expected):
@@ -88,14 +88,14 @@ def test_a_running_process_finds_all_that_it_loads_later(tmp_path, release, modu
     ],
     ids=["agent", "address", "fence", "replica", "commands"],
 )
-@pytest.mark.parametrize("release", [*marked_long(SIXTH), SEVENTH])
+@pytest.mark.parametrize("release", [*marked_long(V0_5_0), V0_6_0])
 def test_a_process_since_0_5_loads_only_the_listed_names_later(
     tmp_path, release, modules, expected
 ):
     assert late_imports(tmp_path, release, modules) == expected
 
 
-@pytest.mark.parametrize("release", [FIFTH, SIXTH, SEVENTH])
+@pytest.mark.parametrize("release", [V0_4_0, V0_5_0, V0_6_0])
 def test_a_program_can_use_the_rest_of_the_library_after_the_upgrade(tmp_path, release):
     with cluster_of(release, 1).start() as cluster:
         node = cluster.wait_for_leader()

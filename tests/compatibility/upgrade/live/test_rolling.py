@@ -14,14 +14,14 @@ from tests.compatibility.upgrade.live.checks import context_of, has_new_level, w
 from tests.compatibility.upgrade.live.steps import encrypted, restart, transfer_leadership
 from tests.compatibility.upgrade.releases import (
     CURRENT,
-    FIFTH,
-    FOURTH,
     LEVELS,
     NOT_NOW,
-    SECOND,
-    SEVENTH,
-    SIXTH,
-    THIRD,
+    V0_1_0B,
+    V0_2_0,
+    V0_3_0,
+    V0_4_0,
+    V0_5_0,
+    V0_6_0,
     install,
     marked_long,
     python,
@@ -34,11 +34,11 @@ from tests.support.waiting import wait_until
 
 PROGRAM = Path(__file__).with_name("program.py")
 LOCK_OPTIONS = {
-    SECOND: {"reserve": 1},
-    FOURTH: {"ttl": 60},
-    FIFTH: {"ttl": 60},
-    SIXTH: {"ttl": 60},
-    SEVENTH: {"ttl": 60},
+    V0_1_0B: {"reserve": 1},
+    V0_3_0: {"ttl": 60},
+    V0_4_0: {"ttl": 60},
+    V0_5_0: {"ttl": 60},
+    V0_6_0: {"ttl": 60},
 }
 """The lock must outlast a restart of its node on a slow machine. 0.1.0 has a fixed TTL."""
 
@@ -53,7 +53,7 @@ def wait_for_writes(cluster, programs):
     wait_until(lambda: all(count(n) > before[n] + 10 for n in programs), "all programs write")
 
 
-@pytest.mark.parametrize("earlier", [SECOND, FOURTH, *marked_long(FIFTH, SIXTH), SEVENTH])
+@pytest.mark.parametrize("earlier", [V0_1_0B, V0_3_0, *marked_long(V0_4_0, V0_5_0), V0_6_0])
 def test_host_by_host_with_writes_a_watch_and_a_lock(earlier):
     with encrypted(earlier) as cluster:
         first, second, third = cluster
@@ -89,7 +89,7 @@ def test_host_by_host_with_writes_a_watch_and_a_lock(earlier):
         assert not any(word in node.log for node in cluster for word in alarms)
 
 
-@pytest.mark.parametrize("release", [SECOND, THIRD, FOURTH, *marked_long(FIFTH, SIXTH), SEVENTH])
+@pytest.mark.parametrize("release", [V0_1_0B, V0_2_0, V0_3_0, *marked_long(V0_4_0, V0_5_0), V0_6_0])
 def test_both_releases_compute_the_same_hashes(release):
     """The tables are first compared when the last member has started."""
     history.require(release)
@@ -105,7 +105,7 @@ def test_both_releases_compute_the_same_hashes(release):
         wait_until_equal(cluster, level=LEVELS[release])
 
 
-@pytest.mark.parametrize("release", [SECOND, THIRD, FOURTH, *marked_long(FIFTH, SIXTH), SEVENTH])
+@pytest.mark.parametrize("release", [V0_1_0B, V0_2_0, V0_3_0, *marked_long(V0_4_0, V0_5_0), V0_6_0])
 def test_the_earlier_release_refuses_the_directory_only_if_it_has_a_higher_level(release):
     history.require(release)
     with cluster_of(CURRENT, 1).start() as cluster:
@@ -133,7 +133,7 @@ CALLS = (
 )
 
 
-@pytest.mark.parametrize("earlier", [SECOND, THIRD, FOURTH, *marked_long(FIFTH, SIXTH), SEVENTH])
+@pytest.mark.parametrize("earlier", [V0_1_0B, V0_2_0, V0_3_0, *marked_long(V0_4_0, V0_5_0), V0_6_0])
 def test_the_earlier_raftctl_gets_the_same_fields(earlier):
     def fields(release):
         with cluster_of(release, 1, check_interval_ms=86_400_000).start() as cluster:

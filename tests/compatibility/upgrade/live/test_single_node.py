@@ -8,7 +8,7 @@ from tests.system.test_single_node import finish, site, systemd  # noqa: F401 - 
 
 @pytest.mark.parametrize(
     "release",
-    [history.SECOND, *releases.marked_long(history.FIFTH, history.SIXTH), history.PREVIOUS],
+    [history.V0_1_0B, *releases.marked_long(history.V0_4_0, history.V0_5_0), history.PREVIOUS],
 )
 def test_its_data_reaches_a_new_member(systemd, release):  # noqa: F811
     systemd.single(releases.source(release))

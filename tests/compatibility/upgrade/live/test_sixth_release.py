@@ -6,14 +6,14 @@ import pytest
 
 from tests.compatibility.upgrade import health
 from tests.compatibility.upgrade.agents import Agents
-from tests.compatibility.upgrade.releases import CURRENT, SEVENTH, SIXTH, marked_long, raftctl
+from tests.compatibility.upgrade.releases import CURRENT, V0_5_0, V0_6_0, marked_long, raftctl
 from tests.compatibility.upgrade.scenarios import cluster_of
 from tests.support.waiting import wait_until
 from tests.system.loopback import needs_namespaces
 
 
 @needs_namespaces
-@pytest.mark.parametrize("earlier", [*marked_long(SIXTH), SEVENTH])
+@pytest.mark.parametrize("earlier", [*marked_long(V0_5_0), V0_6_0])
 def test_an_upgrade_and_a_rollback_keep_the_back_off_the_check_and_the_notifications(earlier):
     with (
         cluster_of(earlier, 3).start() as cluster,
