@@ -8,7 +8,7 @@ from raftd.config.credentials import Credentials
 from raftd.wire import codec
 from raftd.wire.client_messages import FailedResponse, RefusedResponse
 from raftd.wire.codec import Envelope
-from tests.raftd.node.test_strangers import LATER, questions
+from tests.raftd.node.stranger_requests import LATER, questions
 from tests.raftd.transport.keys import nng_tls
 from tests.support.certificates import needs_openssl, of
 from tests.support.daemons.cluster import STEADY, Cluster

@@ -20,7 +20,7 @@ from tests.compatibility.upgrade.releases import CURRENT, V0_1_0B
 from tests.compatibility.upgrade.scenarios import cluster_of
 from tests.compatibility.upgrade.stored import content, keys_in, unpack
 from tests.raftd.node.cluster import running, until
-from tests.raftd.node.test_snapshots import SMALL, grow
+from tests.raftd.node.lagging import SMALL, grow
 
 pytestmark = pytest.mark.system
 

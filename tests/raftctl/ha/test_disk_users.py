@@ -18,9 +18,9 @@ from raftd.ha.provision import conflicts
 from raftd.ha.systemd.unit_set import SetUnit
 from raftd.workloads import agents, disks, keys
 from raftd.workloads.agents import Report
-from tests.raftctl.ha.test_units import Cluster
+from tests.raftctl.ha.units_cluster import Cluster
 from tests.raftd.ha.disk_host import KEY, RECORD
-from tests.raftd.ha.local.test_sets import APP, graph
+from tests.raftd.ha.unit_graph import APP, graph
 from tests.support.fake_daemon import Error
 
 DISK, ENTRY = disks.unit_of("shop"), f"{keys.disks_of(APP)}shop"

@@ -11,7 +11,7 @@ from raftd.ha.cluster import findings, survey
 from raftd.workloads import services
 from raftd.workloads.services import Move
 from raftd.workloads.status import Status
-from tests.raftctl.ha.test_units import Cluster
+from tests.raftctl.ha.units_cluster import Cluster
 from tests.support import canned
 
 STRICT = ("drain", "--strict")

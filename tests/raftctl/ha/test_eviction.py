@@ -10,7 +10,7 @@ from raftctl.commands.ha import eviction
 from raftd.ha.cluster import survey
 from raftd.workloads import agents, services
 from raftd.workloads.keys import DRAIN_REQUESTED, SERVICES, report_of
-from tests.raftctl.ha.test_units import Cluster
+from tests.raftctl.ha.units_cluster import Cluster
 from tests.support import canned
 from tests.support.fake_daemon import Error
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.raftctl.ha.test_units import Cluster
+from tests.raftctl.ha.units_cluster import Cluster
 
 
 @pytest.fixture(autouse=True)

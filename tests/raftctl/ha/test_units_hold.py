@@ -6,7 +6,7 @@ import json
 
 from raftd.workloads import agents, services
 from raftd.workloads.keys import HOLDS, RESUMES, report_of
-from tests.raftctl.ha.test_units import cluster
+from tests.raftctl.ha.units_cluster import cluster
 from tests.raftd.client.answers import base64
 
 __all__ = ["cluster"]

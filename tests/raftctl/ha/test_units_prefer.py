@@ -13,7 +13,7 @@ from raftd.workloads import preferences
 from raftd.workloads.preferences import Preference
 from raftd.workloads.status import Status
 from tests.raftctl.cluster.test_members import report
-from tests.raftctl.ha.test_units import Cluster
+from tests.raftctl.ha.units_cluster import Cluster
 from tests.support import canned
 from tests.support.fake_daemon import Error
 

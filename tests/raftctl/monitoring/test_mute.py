@@ -7,7 +7,7 @@ from binascii import a2b_base64
 import pytest
 
 from raftd.ha.cluster.findings import make
-from tests.raftctl.ha.test_units import Cluster
+from tests.raftctl.ha.units_cluster import Cluster
 from tests.support import canned
 
 LOCAL = "service-local-data"

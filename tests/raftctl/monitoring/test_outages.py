@@ -20,9 +20,7 @@ from raftd.workloads.keys import UNITS
 from tests.raftctl.monitoring.test_explain import FIRST, LOCK, serve
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_nodes import ADMIN
-from tests.raftd.ha.agent.test_election import move_request
-from tests.raftd.ha.agent.test_election_care import CHECK, hold, resume, three
-from tests.raftd.ha.agent.test_election_faults import seeds
+from tests.raftd.ha.agent.steps import CHECK, hold, move_request, resume, seeds, three
 
 __all__ = ["make_world", "three"]
 

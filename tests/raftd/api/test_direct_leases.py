@@ -15,7 +15,7 @@ from raftd.wire.client_messages import SessionsRequest
 from tests.raftd.api.elected import ROOT, TTL, elected, now
 from tests.raftd.api.test_leases import exists, leases_of
 from tests.raftd.node.cluster import running
-from tests.raftd.node.test_reads import hold
+from tests.raftd.node.faults import hold
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in (1, 2, 3))]

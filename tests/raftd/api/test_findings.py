@@ -17,7 +17,7 @@ from raftd.node.diagnosis import host as files
 from raftd.storage.disk import DiskFull
 from raftd.wire.client_messages import ReportRequest
 from tests.raftd.node.cluster import running
-from tests.raftd.node.test_disk_trouble import failing
+from tests.raftd.node.faults import failing
 from tests.support.paths import REPOSITORY
 
 pytestmark = pytest.mark.usefixtures("free_mib")

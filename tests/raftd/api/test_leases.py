@@ -23,7 +23,7 @@ from raftd.raft.state import Settings
 from raftd.scheduler.future import Future
 from raftd.wire.client_messages import KeepAliveRequest, KeepAliveResponse
 from tests.raftd.node.cluster import Host, Weather, running, until
-from tests.raftd.node.test_reads import hold
+from tests.raftd.node.faults import hold
 
 TTL = SESSION_TTL_MS / 1000
 MOST = TTL * 1.01 + 4.0

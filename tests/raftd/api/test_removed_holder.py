@@ -13,7 +13,7 @@ from raftd.workloads.status import Status
 from tests.raftd.api.test_evidence import ROOT, UNIT, Agent, of_the_unit
 from tests.raftd.api.test_findings import found
 from tests.raftd.node.cluster import running
-from tests.raftd.node.test_members import change
+from tests.raftd.node.membership import change
 
 pytestmark = pytest.mark.usefixtures("free_mib")
 

@@ -23,7 +23,7 @@ from raftd.state_machine.kv import reading, transacting
 from tests.raftd.etcd.clients import BY_NAME
 from tests.raftd.etcd.test_logins import cheap_hashes, doors  # noqa: F401
 from tests.raftd.etcd.virtual import framed
-from tests.raftd.state_machine.kv.test_short_paths import mostly
+from tests.support.dice import mostly
 
 KEYS = [b"app/a", b"app/b", b"app/" + b"c" * 124, b"other"]
 ODD_KEYS = [b"", b"raftd/etcd/x", b"app/lock/7", b"k" * 127, b"k" * 4097, b"k" * 16384]

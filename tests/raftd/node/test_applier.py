@@ -21,7 +21,7 @@ from raftd.state_machine.state_machine import Committed
 from raftd.wire import record
 from tests.raftd.node.cluster import Held, running, until
 from tests.raftd.node.core import core
-from tests.raftd.node.test_snapshots import SMALL, caught_up, grow, left_behind
+from tests.raftd.node.lagging import SMALL, caught_up, grow, left_behind
 from tests.raftd.scheduler.virtual import VirtualScheduler
 
 

@@ -23,7 +23,7 @@ from raftd.state_machine.state_hash import Context, context_of
 from raftd.storage.directory import NodeDocument
 from raftd.wire.client_messages import FetchRequest, FetchResponse
 from tests.raftd.node.cluster import HEARTBEAT_S, Cluster, Host, running, until
-from tests.raftd.node.test_snapshots import grow
+from tests.raftd.node.lagging import grow
 
 pytestmark = pytest.mark.long
 

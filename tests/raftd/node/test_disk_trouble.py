@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import shutil
 import sqlite3
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import closing
 from errno import EDQUOT, EIO, EMFILE, ENFILE, ENOSPC
 from pathlib import Path
-from typing import Any
 
 import pytest
 import trio
@@ -24,22 +23,12 @@ from raftd.state_machine.sqlite import SqliteState
 from raftd.state_machine.state_machine import Committed
 from raftd.storage.disk import DiskFull, StorageFailed
 from raftd.wire.client_messages import FailedResponse
-from tests.raftd.node.cluster import Host, running, until
-from tests.raftd.node.test_snapshots import caught_up, grow, without_n3
+from tests.raftd.node.cluster import running, until
+from tests.raftd.node.faults import failing
+from tests.raftd.node.lagging import caught_up, grow, without_n3
 from tests.support.scarce_files import none_left
 
 pytestmark = pytest.mark.long
-
-
-def failing(host: Host, error: Exception, method: str = "save") -> Callable[[], None]:
-    """Make a method of the node's disk raise until the returned function is called."""
-    good = getattr(host.disk, method)
-
-    def bad(*_: Any) -> None:
-        raise error
-
-    setattr(host.disk, method, bad)
-    return lambda: setattr(host.disk, method, good)
 
 
 async def test_a_leader_with_a_full_disk_gives_up_leadership_and_comes_back(

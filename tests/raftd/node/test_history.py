@@ -13,7 +13,7 @@ from raftd.errors import NoSuchState, Refused
 from raftd.raft.progress import Mode
 from raftd.raft.state import Settings
 from tests.raftd.node.cluster import HEARTBEAT_S, Host, running, until
-from tests.raftd.node.test_snapshots import grow
+from tests.raftd.node.lagging import grow
 
 SMALL = Settings(
     heartbeat_interval=HEARTBEAT_S,

@@ -22,7 +22,7 @@ from raftd.state_machine.kv.commands import Changed, LeaseClose, LeaseGrant
 from raftd.state_machine.kv.queries import Lease
 from raftd.wire.client_messages import KeepAliveResponse
 from tests.raftd.node.cluster import Cluster, Host, running, until
-from tests.raftd.node.test_reads import hold
+from tests.raftd.node.faults import hold
 
 TTL = 10.0
 MOST = TTL * 1.01 + 4.0

@@ -11,7 +11,6 @@ import trio
 from trio.testing import MockClock
 
 from raftd.errors import NoQuorum, NoSuchMember, OutcomeUnknown, Refused
-from raftd.node.admin.reports import ChangeReport
 from raftd.raft.changes import (
     AddMember,
     Change,
@@ -28,32 +27,12 @@ from raftd.raft.state import Role
 from raftd.wire import codec, record
 from raftd.wire.client_messages import MembersRequest
 from tests.raftd.node.cluster import Cluster, Host, running, until
-
-
-async def change(
-    host: Host, what: Change, *, dry_run: bool = False, force: bool = False, timeout: float = 5.0
-) -> ChangeReport:
-    return await host.node.change_members(what, dry_run=dry_run, force=force, timeout=timeout)
-
-
-def voters(host: Host) -> tuple[str, ...]:
-    return host.node.core.state.configuration.voters
+from tests.raftd.node.membership import add, change, voters
 
 
 def _told(caplog: pytest.LogCaptureFixture, text: str) -> list[str]:
     """The journal's kinds of event of all records with that text."""
     return [record.raftd.event for record in caplog.records if text in record.getMessage()]  # type: ignore[attr-defined]
-
-
-async def add(cluster: Cluster, name: str, *, voter: bool = True) -> None:
-    """Admitted, started, and, as a voter, promoted."""
-    leader = await cluster.leader()
-    report = await change(leader, AddMember(name, f"tcp://{name}.test:1", voter))
-    assert report.index is not None
-    await cluster.join(name, report.index)
-    if voter:
-        await until(lambda: name in voters(leader))
-    await until(lambda: cluster[name].node.applier.applied_index >= (report.index or 0))
 
 
 async def test_one_becomes_three_and_one_again(

@@ -14,7 +14,7 @@ from trio.testing import MockClock
 
 from raftd.errors import CallFailed, Refused
 from tests.raftd.node.cluster import Cluster, Host, running, until
-from tests.raftd.node.test_members import add
+from tests.raftd.node.membership import add
 
 
 async def test_a_copy_of_the_last_life_is_refused(

@@ -15,7 +15,7 @@ from raftd.raft.state import HardState, Recovered, Role, Settings, SnapshotMetad
 from raftd.state_machine import features
 from raftd.storage.disk import DiskFull
 from tests.raftd.node.cluster import running
-from tests.raftd.node.test_disk_trouble import failing
+from tests.raftd.node.faults import failing
 
 SHORTEST_S, LONGEST_S = Settings().election_timeout
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -15,28 +14,9 @@ from raftd.node.peers.peers import AnyMessage
 from raftd.node.requests.queries import MAX_IN_PLACE_BYTES, SLICE_READS
 from raftd.raft.messages import AppendEntriesRequest
 from raftd.state_machine.kv import commands, queries
-from raftd.wire import codec
 from raftd.wire.client_messages import ReadIndexRequest, ReadIndexResponse
-from tests.raftd.node.cluster import Cluster, Held, Host, Weather, running, until
-
-
-def hold(
-    cluster: Cluster, host: Host, is_held: Callable[[AnyMessage], bool], *, answers: bool = False
-) -> trio.Event:
-    """Messages to `node`, or its answers, wait until what is returned is set."""
-    handler = cluster.network.handlers[host.name]
-    healed = trio.Event()
-
-    async def answer(data: bytes, certified: str | None) -> bytes | None:
-        if not answers and is_held(codec.decode(data).message):
-            await healed.wait()
-        reply = await handler(data, certified)
-        if answers and reply is not None and is_held(codec.decode(reply).message):
-            await healed.wait()
-        return reply
-
-    cluster.network.handlers[host.name] = answer  # type: ignore[assignment]
-    return healed
+from tests.raftd.node.cluster import Held, Weather, running, until
+from tests.raftd.node.faults import hold
 
 
 def is_entries(message: AnyMessage) -> bool:

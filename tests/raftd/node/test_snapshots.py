@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -13,29 +12,8 @@ from trio.testing import MockClock
 
 from raftd.raft.configuration import Configuration
 from raftd.raft.messages import InstallSnapshotRequest
-from raftd.raft.state import Settings
-from tests.raftd.node.cluster import HEARTBEAT_S, Cluster, Held, Host, running, until
-
-SMALL = Settings(
-    heartbeat_interval=HEARTBEAT_S,
-    tail_bytes=4000,
-    max_append_bytes=2000,
-    snapshot_chunk_bytes=4096,
-)
-without_n3 = partial(
-    running, raft=SMALL, segment_bytes=8192, snapshot_log_bytes=32_768, started=("n1", "n2")
-)
-"""A cluster whose third node starts later, and then needs a snapshot."""
-
-
-async def grow(host: Host, count: int, prefix: str = "k") -> None:
-    for number in range(count):
-        await host.put(f"{prefix}{number}", "v" * 500)
-
-
-async def caught_up(cluster: Cluster, leader: Host, name: str) -> None:
-    last = leader.node.core.state.log.last_index
-    await until(lambda: cluster[name].node.applier.applied_index >= last)
+from tests.raftd.node.cluster import Held, running, until
+from tests.raftd.node.lagging import SMALL, caught_up, grow, left_behind, without_n3
 
 
 @pytest.mark.long
@@ -179,16 +157,6 @@ async def test_who_knows_no_members_yet_takes_no_snapshot(
         state.configurations = members
         await host.node.snapshots._take()
         assert state.snapshot.last_included_index > 0
-
-
-async def left_behind(cluster: Cluster, name: str) -> Host:
-    """That node hears nothing until the log does not reach back to it; the leader."""
-    last = cluster[name].node.core.state.log.last_index
-    cluster.network.isolate(name, cluster.names)
-    leader = await cluster.leader(among=[each for each in cluster.names if each != name])
-    await grow(leader, 300)
-    await until(lambda: leader.node.core.state.log.first_index > last + 10)
-    return leader
 
 
 @pytest.mark.parametrize("asked", [True, False], ids=["asked for", "as the log grows"])

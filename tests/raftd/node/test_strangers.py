@@ -16,44 +16,19 @@ from raftd.raft.messages import (
     AppendEntriesResponse,
     RequestVoteRequest,
     RequestVoteResponse,
-    TimeoutNowRequest,
 )
-from raftd.state_machine.kv import commands
-from raftd.state_machine.state_machine import Command, encode_command
 from raftd.transport.trust import VerifiedPeer
 from raftd.wire import codec
 from raftd.wire.client_messages import (
     DrainRequest,
     FailedResponse,
-    FetchRequest,
-    ForwardRequest,
-    MembersRequest,
-    ReadIndexRequest,
     RefusedResponse,
     ReportRequest,
     ReportResponse,
-    TransferRequest,
 )
 from raftd.wire.codec import Envelope
 from tests.raftd.node.cluster import Host, running, until
-
-LATER = (1 << 40).to_bytes(8, "big") + b"stranger"
-
-
-def questions() -> list[AnyMessage]:
-    put = commands.encode(commands.Put(b"greeting", b"owned by a stranger"))
-    return [
-        ReportRequest(),
-        FetchRequest("", 0, 1 << 20),
-        ReadIndexRequest(1000),
-        ForwardRequest(1, 1, 1, (encode_command(Command(bytes(8), 0, "n1", put)),)),
-        DrainRequest(True, True, 1000),
-        TransferRequest(None, 1000),
-        MembersRequest(RemoveMember("n1"), False, True, 1000),
-        RequestVoteRequest(100, 10**6, 99, 1, leadership_transfer=True),
-        TimeoutNowRequest(100, 2),
-        AppendEntriesRequest(100, 0, 0, 0, 3),
-    ]
+from tests.raftd.node.stranger_requests import LATER, questions
 
 
 async def ask(

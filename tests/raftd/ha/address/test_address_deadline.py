@@ -18,7 +18,7 @@ from raftd.ha.systemd.unit_set import SetUnit
 from tests.raftd.ha.address.test_address_maintainer import PLACE, Host
 from tests.raftd.ha.agent.elections import UNIT, Process, make_world
 from tests.raftd.ha.agent.elections_host import ADDRESS, FakeFiles
-from tests.raftd.ha.agent.test_election_care import hold, resume
+from tests.raftd.ha.agent.steps import hold, resume
 
 __all__ = ["make_world"]
 

@@ -9,6 +9,7 @@ from raftd.workloads.services import Candidate, choose
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, World, make_world
 from tests.raftd.ha.agent.elections_nodes import NODES
+from tests.raftd.ha.agent.steps import gap, move_request
 
 pytestmark = pytest.mark.long
 
@@ -28,19 +29,6 @@ def world(make_world) -> World:
         world.run(0.5)
     assert world.running() == ["node1"]
     return world
-
-
-def move_request(world: World, node: str) -> None:
-    world.put(f"{MOVES}{world.unit}", node)
-
-
-def gap(world: World) -> float:
-    """The seconds until the unit is active somewhere, after it was not."""
-    began = world.now
-    while not any(each.state == "active" for each in world.machines.values()):
-        world.run(0.1)
-        assert world.now < began + 100
-    return world.now - began
 
 
 # ---- who should run it

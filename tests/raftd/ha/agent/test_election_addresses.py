@@ -10,8 +10,8 @@ from raftd.workloads import agents
 from raftd.workloads.keys import report_of
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_host import TARGET
-from tests.raftd.ha.agent.test_election import NODES, move_request
-from tests.raftd.ha.agent.test_election_care import hold, resume, three
+from tests.raftd.ha.agent.elections_nodes import NODES
+from tests.raftd.ha.agent.steps import hold, move_request, resume, three
 
 __all__ = ["make_world", "three"]
 

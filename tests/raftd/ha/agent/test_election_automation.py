@@ -7,7 +7,7 @@ import pytest
 from raftd.workloads import agents
 from raftd.workloads.keys import report_of
 from tests.raftd.ha.agent.elections import UNIT, make_world
-from tests.raftd.ha.agent.test_election_care import three
+from tests.raftd.ha.agent.steps import three
 
 __all__ = ["make_world", "three"]
 

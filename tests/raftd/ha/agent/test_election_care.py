@@ -6,43 +6,29 @@ import pytest
 
 from raftd.errors import EXPIRED
 from raftd.ha.base.failure import Failure
-from raftd.ha.base.margins import Margins
-from raftd.ha.local.settings import CheckSettings, Settings
-from raftd.workloads import services
 from raftd.workloads.keys import HOLDS, SERVICES
-from raftd.workloads.services import ASKED, RESUMING, SAVED, Hold, Move
+from raftd.workloads.services import SAVED, Hold
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, make_world
-from tests.raftd.ha.agent.test_election import NODES, gap, move_request
+from tests.raftd.ha.agent.elections_nodes import NODES
+from tests.raftd.ha.agent.steps import (
+    CHECK,
+    FAST,
+    SLOW,
+    USUAL,
+    gap,
+    held,
+    hold,
+    last_move,
+    move_request,
+    resume,
+    three,
+)
 
 pytestmark = pytest.mark.long
 
 __all__ = ["make_world", "three"]
-
-USUAL, FAST, SLOW = Margins(), Margins(2, 0), Margins(60, 40)
-CHECK = CheckSettings("command", "probe")
 HOLD = f"{HOLDS}{UNIT}"
-
-
-@pytest.fixture
-def three(make_world):
-    def three(margins=USUAL, check=None, **options):
-        """node1 runs the unit with an address, and node2 and node3 wait."""
-        world = make_world(*NODES, **{"election_s": 0.4 if margins == FAST else 2.5, **options})
-        for machine in world.machines.values():
-            machine.settings, machine.needs_address = Settings(margins, check), True
-            if margins.fences:
-                machine.watchdog.start()
-            machine.elect()
-            world.run(1)
-        assert world.running() == ["node1"]
-        return world
-
-    return three
-
-
-def last_move(world):
-    return services.decode(Move(), world.get(f"{SERVICES}{UNIT}"))[:3]
 
 
 @pytest.mark.parametrize(("reason", "is_broken"), [("it hangs", True), (EXPIRED, False)])
@@ -206,28 +192,6 @@ def test_with_only_broken_standbys_the_service_stays_until_an_administrator_move
     move_request(world, "node3")
     world.run(5)
     assert world.states()["node3"] == Status.RUNS
-
-
-# ---- holds
-
-
-def held(world):
-    return services.decode(Hold(), world.get(f"{HOLDS}{world.unit}") or "")
-
-
-def hold(world, node):
-    lease = world.lease("grant", 60_000).id
-    world.put(f"{HOLDS}{world.unit}", services.encode(Hold(node, ASKED, lease)), lease)
-
-
-def resume(world):
-    found = held(world)
-    if found.step == ASKED:
-        world.lease("revoke", found.lease)
-    else:
-        world.put(
-            f"{HOLDS}{world.unit}", services.encode(found._replace(step=RESUMING)), found.lease
-        )
 
 
 @pytest.fixture

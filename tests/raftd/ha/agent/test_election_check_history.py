@@ -12,10 +12,9 @@ from raftd.ha.local import settings
 from raftd.ha.local.files import Files
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, make_world
-from tests.raftd.ha.agent.test_election import NODES, move_request
-from tests.raftd.ha.agent.test_election_care import CHECK, three
+from tests.raftd.ha.agent.elections_nodes import NODES
+from tests.raftd.ha.agent.steps import CHECK, move_request, seeds, three
 from tests.raftd.ha.agent.test_election_checks import findings, seconds_until, starts
-from tests.raftd.ha.agent.test_election_faults import seeds
 from tests.raftd.ha.agent.test_election_reports import report
 
 __all__ = ["make_world", "three"]

@@ -10,9 +10,8 @@ from raftd.ha.agent.eligibility import Eligibility
 from raftd.workloads import agents
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import make_world
-from tests.raftd.ha.agent.test_election import NODES, move_request
-from tests.raftd.ha.agent.test_election_care import CHECK, three
-from tests.raftd.ha.agent.test_election_faults import seeds
+from tests.raftd.ha.agent.elections_nodes import NODES
+from tests.raftd.ha.agent.steps import CHECK, move_request, seeds, three
 from tests.raftd.ha.agent.test_election_reports import report
 
 __all__ = ["make_world", "three"]

@@ -10,15 +10,14 @@ from raftd.workloads import agents
 from raftd.workloads.keys import report_of
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_containers import containers
-from tests.raftd.ha.agent.test_election import NODES
-from tests.raftd.ha.agent.test_election_care import FAST, SLOW, USUAL, three
+from tests.raftd.ha.agent.elections_nodes import NODES
+from tests.raftd.ha.agent.steps import FAST, SLOW, USUAL, seeds, three
 from tests.raftd.ha.agent.test_election_faults import (
     FENCED,
     _disturb,
     _recovers,
     _stalls,
     _usual_faults,
-    seeds,
 )
 
 __all__ = ["containers", "make_world", "three"]

@@ -10,8 +10,8 @@ from raftd.workloads import preferences
 from raftd.workloads.keys import PREFERENCES, place_of
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, World, make_world
-from tests.raftd.ha.agent.test_election import move_request, world
-from tests.raftd.ha.agent.test_election_care import hold
+from tests.raftd.ha.agent.steps import hold, move_request
+from tests.raftd.ha.agent.test_election import world
 
 pytestmark = pytest.mark.long
 

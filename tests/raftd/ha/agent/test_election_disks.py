@@ -7,10 +7,9 @@ from raftd.ha.systemd.unit_set import discover, other_locks
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_host import FakeCommand, FakeFiles
-from tests.raftd.ha.agent.test_election import move_request
-from tests.raftd.ha.agent.test_election_care import three
+from tests.raftd.ha.agent.steps import move_request, three
 from tests.raftd.ha.agent.test_election_recovery import findings, status
-from tests.raftd.ha.local.test_sets import APP, graph
+from tests.raftd.ha.unit_graph import APP, graph
 
 __all__ = ["make_world", "three"]
 DISK = "raftd-disk@shop.service"

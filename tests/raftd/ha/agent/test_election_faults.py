@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 from contextlib import suppress
 
@@ -19,18 +18,23 @@ from raftd.workloads.services import Hold
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_host import FILE_SYSTEMS, TARGET
-from tests.raftd.ha.agent.test_election import NODES, move_request
+from tests.raftd.ha.agent.elections_nodes import NODES
+from tests.raftd.ha.agent.steps import (
+    FAST,
+    SLOW,
+    USUAL,
+    held,
+    hold,
+    move_request,
+    resume,
+    seeds,
+    three,
+)
 from tests.raftd.ha.agent.test_election_addresses import upgrade
-from tests.raftd.ha.agent.test_election_care import FAST, SLOW, USUAL, held, hold, resume, three
 
 __all__ = ["make_world", "three"]
 
 FENCED = Margins(30, fences=True)
-
-
-def seeds(usual, quick=0):
-    more = range(quick, int(os.environ.get("ELECTION_SEEDS", usual)))
-    return [*range(quick), *(pytest.param(each, marks=pytest.mark.long) for each in more)]
 
 
 def reachable(state, *, without=()):

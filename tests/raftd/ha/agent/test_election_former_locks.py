@@ -8,7 +8,7 @@ import pytest
 
 from raftd.ha.systemd.unit_set import lock_names
 from tests.raftd.ha.agent.elections import ADDRESS, make_world
-from tests.raftd.ha.agent.test_election_care import hold, resume, three
+from tests.raftd.ha.agent.steps import hold, resume, three
 
 __all__ = ["make_world", "three"]
 

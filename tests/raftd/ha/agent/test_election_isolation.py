@@ -13,10 +13,9 @@ from raftd.workloads.keys import SERVICES
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_host import TARGET
-from tests.raftd.ha.agent.test_election import move_request
-from tests.raftd.ha.agent.test_election_care import CHECK, held, hold, resume, three
+from tests.raftd.ha.agent.steps import CHECK, held, hold, move_request, resume, seeds, three
 from tests.raftd.ha.agent.test_election_checks import seconds_until, starts
-from tests.raftd.ha.agent.test_election_faults import FENCED, seeds
+from tests.raftd.ha.agent.test_election_faults import FENCED
 
 __all__ = ["make_world", "three"]
 

@@ -7,7 +7,7 @@ import pytest
 from raftd.ha.base.margins import Margins
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_host import TARGET, FakeCommand
-from tests.raftd.ha.agent.test_election_care import three
+from tests.raftd.ha.agent.steps import three
 
 __all__ = ["make_world", "three"]
 

@@ -15,9 +15,8 @@ from raftd.ha.agent.call_log import CallLog
 from raftd.ha.local.settings import CheckSettings
 from raftd.workloads.keys import MOVES
 from tests.raftd.ha.agent.elections import UNIT, make_world
-from tests.raftd.ha.agent.test_election import move_request
-from tests.raftd.ha.agent.test_election_care import three
-from tests.raftd.ha.base.test_log import RecordingLog, flag
+from tests.raftd.ha.agent.steps import move_request, three
+from tests.raftd.ha.base.recording_log import RecordingLog, flag
 
 __all__ = ["flag", "make_world", "three"]
 

@@ -7,10 +7,9 @@ import random
 import pytest
 
 from tests.raftd.ha.agent.elections import UNIT, make_world
-from tests.raftd.ha.agent.test_election import NODES, move_request
-from tests.raftd.ha.agent.test_election_care import three
+from tests.raftd.ha.agent.elections_nodes import NODES
+from tests.raftd.ha.agent.steps import move_request, seeds, three
 from tests.raftd.ha.agent.test_election_checks import findings, seconds_until
-from tests.raftd.ha.agent.test_election_faults import seeds
 
 __all__ = ["make_world", "three"]
 

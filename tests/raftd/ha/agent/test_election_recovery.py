@@ -16,9 +16,8 @@ from raftd.workloads.keys import DRAINED, place_of
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, make_world
-from tests.raftd.ha.agent.test_election import NODES, move_request
-from tests.raftd.ha.agent.test_election_care import CHECK, hold, last_move, three
-from tests.raftd.ha.agent.test_election_faults import seeds
+from tests.raftd.ha.agent.elections_nodes import NODES
+from tests.raftd.ha.agent.steps import CHECK, hold, last_move, move_request, seeds, three
 from tests.raftd.ha.agent.test_election_reports import prefer
 
 __all__ = ["make_world", "three"]

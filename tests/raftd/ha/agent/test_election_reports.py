@@ -17,9 +17,8 @@ from raftd.workloads.services import RETURNED, Move, decode
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_host import ADDRESS
-from tests.raftd.ha.agent.test_election import move_request
-from tests.raftd.ha.agent.test_election_care import SLOW, hold, last_move, resume, three
-from tests.raftd.ha.agent.test_election_faults import FENCED, seeds
+from tests.raftd.ha.agent.steps import SLOW, hold, last_move, move_request, resume, seeds, three
+from tests.raftd.ha.agent.test_election_faults import FENCED
 
 pytestmark = pytest.mark.long
 

@@ -7,9 +7,8 @@ import random
 import pytest
 
 from tests.raftd.ha.agent.elections import make_world
-from tests.raftd.ha.agent.test_election import NODES, move_request
-from tests.raftd.ha.agent.test_election_care import hold, three
-from tests.raftd.ha.agent.test_election_faults import seeds
+from tests.raftd.ha.agent.elections_nodes import NODES
+from tests.raftd.ha.agent.steps import hold, move_request, seeds, three
 from tests.raftd.ha.agent.test_election_reports import report
 
 __all__ = ["make_world", "three"]

@@ -13,9 +13,9 @@ from raftd.workloads import disks as records
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, Machine, make_world
 from tests.raftd.ha.agent.elections_host import FakeCommand, FakeFiles
-from tests.raftd.ha.agent.test_election import NODES, move_request
-from tests.raftd.ha.agent.test_election_care import CHECK, hold, resume, three
-from tests.raftd.ha.agent.test_election_faults import _recovers, _usual_faults, seeds
+from tests.raftd.ha.agent.elections_nodes import NODES
+from tests.raftd.ha.agent.steps import CHECK, hold, move_request, resume, seeds, three
+from tests.raftd.ha.agent.test_election_faults import _recovers, _usual_faults
 from tests.raftd.ha.agent.test_election_recovery import findings, status
 from tests.raftd.ha.disk_host import KEY, RECORD
 

@@ -14,7 +14,7 @@ from raftd.ha.base.margins import Margins
 from raftd.ha.fence.device import SHORT_TIMEOUT_S, TIMEOUT_S
 from raftd.ha.fence.feeder import TURN_S, WatchdogFeeder
 from tests.raftd.ha.agent.elections import make_world
-from tests.raftd.ha.agent.test_election_care import three
+from tests.raftd.ha.agent.steps import three
 
 __all__ = ["make_world", "three"]
 

@@ -17,7 +17,7 @@ from raftd.ha.systemd.processes import stop_commands
 from raftd.ha.systemd.unit import Unit
 from raftd.ha.systemd.unit_set import SetUnit, discover
 from tests.raftd.ha.agent.elections_host import FakeProbe
-from tests.raftd.ha.local.test_sets import APP, graph
+from tests.raftd.ha.unit_graph import APP, graph
 
 SLICE = "machine-app.slice"
 PARENT = f"--cgroup-parent={SLICE}"

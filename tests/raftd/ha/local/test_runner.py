@@ -12,7 +12,7 @@ from raftd.ha.local import runner
 from raftd.ha.local.stopper import Stopper
 from raftd.ha.local.systemctl import Systemctl
 from tests.raftd.ha.agent.elections_host import FakeFiles, FakeWorker
-from tests.raftd.ha.local.test_sets import APP, BOOT, IP, graph
+from tests.raftd.ha.unit_graph import APP, BOOT, IP, graph
 
 MOUNT = "a.mount"
 

@@ -7,9 +7,8 @@ import pytest
 from raftd.ha.base.margins import Margins
 from raftd.ha.local.admission import validate_set
 from raftd.ha.local.files import Files, SavedLease
-from raftd.ha.systemd.unit import Unit, read
+from raftd.ha.systemd.unit import read
 from raftd.ha.systemd.unit_set import (
-    Graph,
     SetUnit,
     comparable,
     discover,
@@ -17,30 +16,7 @@ from raftd.ha.systemd.unit_set import (
     mount_users,
     other_locks,
 )
-
-APP, BOOT = "app.service", "multi-user.target"
-IP = "raftd-address@192.0.2.10-24.service"
-IP_ETH1 = "raftd-address@192.0.2.10-24-eth1.service"
-REVERSE = {"pulls": "pulled_by", "part_of": "parts", "triggers": "triggered_by", "binds_to": ""}
-REVERSE |= {"before": "", "requires": ""}
-
-
-def graph(*facts):
-    """A fact is "A pulls B", "A is active" or "A is enabled"."""
-    rows = [each.split() for each in facts]
-
-    def unit(name):
-        fields = {}
-        for kind, reverse in REVERSE.items():
-            fields[kind] = tuple(b for a, verb, b in rows if (a, verb) == (name, kind))
-            fields[reverse] = tuple(a for a, verb, b in rows if (verb, b) == (kind, name))
-        del fields[""]
-        fields["is_oneshot"] = f"{name} is oneshot" in facts
-        state = "active" if f"{name} is active" in facts else "inactive"
-        is_enabled = f"{name} is enabled" in facts
-        return Unit(state, id=name, load="loaded", path="/etc/x", is_enabled=is_enabled, **fields)
-
-    return Graph(lambda names: [*map(unit, names)], {})
+from tests.raftd.ha.unit_graph import APP, BOOT, IP, IP_ETH1, graph
 
 
 @pytest.mark.parametrize(

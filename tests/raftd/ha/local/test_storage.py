@@ -7,7 +7,7 @@ import pytest
 from raftd.ha.local.files import Files
 from raftd.ha.systemd.storage import Storage, find_storage
 from raftd.ha.systemd.unit_set import discover
-from tests.raftd.ha.local.test_sets import APP, BOOT, graph
+from tests.raftd.ha.unit_graph import APP, BOOT, graph
 
 MOUNT = "a.mount"
 OTHER = "other.service"

@@ -4,7 +4,6 @@ import pytest
 
 from raftd.ha.local.stopper import Stopper
 from tests.raftd.ha.local.test_runner import Systemd, find_set, nothing
-from tests.raftd.ha.local.test_sets import APP
 from tests.raftd.ha.local.test_storage import (
     ACTIVATE,
     FSCK,
@@ -14,6 +13,7 @@ from tests.raftd.ha.local.test_storage import (
     UNLOCK,
     chain,
 )
+from tests.raftd.ha.unit_graph import APP
 
 START_ORDER = [ACTIVATE, UNLOCK, FSCK, MOUNT, APP]
 

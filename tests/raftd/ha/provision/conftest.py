@@ -2,7 +2,7 @@ import pytest
 
 from raftd.ha.local import files, settings
 from raftd.ha.provision.own_files import OwnFiles
-from tests.raftd.ha.local.test_sets import APP
+from tests.raftd.ha.unit_graph import APP
 
 
 @pytest.fixture

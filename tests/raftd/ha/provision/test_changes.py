@@ -16,8 +16,8 @@ from raftd.ha.systemd.unit import ip_of
 from raftd.workloads.agents import Report
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
-from tests.raftd.ha.local.test_sets import APP, IP, graph
 from tests.raftd.ha.provision.test_provision import ask
+from tests.raftd.ha.unit_graph import APP, IP, graph
 
 VALUES = {
     "ttl": ["30s", "45.5s", "default"],

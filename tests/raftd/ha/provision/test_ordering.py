@@ -8,8 +8,8 @@ import pytest
 
 from raftd.ha.base.failure import Failure
 from raftd.ha.provision import ordering, plan
-from tests.raftd.ha.local.test_sets import APP, IP, graph
 from tests.raftd.ha.provision.test_provision import MOUNT, PART, WRAPPER, with_disk
+from tests.raftd.ha.unit_graph import APP, IP, graph
 
 __all__ = ["with_disk"]
 LINES = {IP: f"After={IP}\n", MOUNT: "RequiresMountsFor=/srv/shop\n"}

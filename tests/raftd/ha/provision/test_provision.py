@@ -15,7 +15,7 @@ from raftd.ha.provision import plan, request
 from raftd.ha.provision.existing import local_unit
 from raftd.ha.provision.own_files import OwnFiles, as_toml
 from tests.raftd.ha.disk_host import RECORD
-from tests.raftd.ha.local.test_sets import APP, BOOT, IP, IP_ETH1, graph
+from tests.raftd.ha.unit_graph import APP, BOOT, IP, IP_ETH1, graph
 
 DISK, MOUNT, PART = "raftd-disk@shop.service", "srv-shop.mount", "app@main.service"
 WRAPPER = (f"{MOUNT} pulls {DISK}", f"{APP} pulls {PART}", f"{PART} part_of {APP}")

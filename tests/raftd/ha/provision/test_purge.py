@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from tests.raftd.ha.local.test_sets import APP, IP
+from tests.raftd.ha.unit_graph import APP, IP
 from tests.support.paths import REPOSITORY
 
 

@@ -24,14 +24,11 @@ from raftd.state_machine.kv.writers import NO_USER, ROOT
 from raftd.state_machine.sqlite import SqliteState
 from raftd.state_machine.state_machine import Committed
 from tests.raftd.state_machine.kv.store import NOON_MS, TERM, run
+from tests.support.dice import mostly
 
 KEYS = [b"a", b"b", b"c"]
 ODD_KEYS = [b"", b"raftd/a", b"lock/1", b"lock/2", b"k" * 4096, b"k" * 4097]
 ROOTS, CLIENTS, CLOSED, MISSING = 1, 2, 3, 4
-
-
-def mostly(dice, usual, *others):
-    return usual if dice.random() < 0.9 else dice.choice(others)
 
 
 def key_of(dice):

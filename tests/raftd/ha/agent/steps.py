@@ -1,0 +1,80 @@
+"""Fixtures and an administrator's actions for the simulated hosts of elections.py."""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+
+from raftd.ha.base.margins import Margins
+from raftd.ha.local.settings import CheckSettings, Settings
+from raftd.workloads import services
+from raftd.workloads.keys import HOLDS, MOVES, SERVICES
+from raftd.workloads.services import ASKED, RESUMING, Hold, Move
+from tests.raftd.ha.agent.elections import UNIT, World
+from tests.raftd.ha.agent.elections_nodes import NODES
+
+
+def move_request(world: World, node: str) -> None:
+    world.put(f"{MOVES}{world.unit}", node)
+
+
+def gap(world: World) -> float:
+    """The seconds until the unit is active somewhere, after it was not."""
+    began = world.now
+    while not any(each.state == "active" for each in world.machines.values()):
+        world.run(0.1)
+        assert world.now < began + 100
+    return world.now - began
+
+
+USUAL, FAST, SLOW = Margins(), Margins(2, 0), Margins(60, 40)
+CHECK = CheckSettings("command", "probe")
+
+
+@pytest.fixture
+def three(make_world):
+    def three(margins=USUAL, check=None, **options):
+        """node1 runs the unit with an address, and node2 and node3 wait."""
+        world = make_world(*NODES, **{"election_s": 0.4 if margins == FAST else 2.5, **options})
+        for machine in world.machines.values():
+            machine.settings, machine.needs_address = Settings(margins, check), True
+            if margins.fences:
+                machine.watchdog.start()
+            machine.elect()
+            world.run(1)
+        assert world.running() == ["node1"]
+        return world
+
+    return three
+
+
+def last_move(world):
+    return services.decode(Move(), world.get(f"{SERVICES}{UNIT}"))[:3]
+
+
+# ---- holds
+
+
+def held(world):
+    return services.decode(Hold(), world.get(f"{HOLDS}{world.unit}") or "")
+
+
+def hold(world, node):
+    lease = world.lease("grant", 60_000).id
+    world.put(f"{HOLDS}{world.unit}", services.encode(Hold(node, ASKED, lease)), lease)
+
+
+def resume(world):
+    found = held(world)
+    if found.step == ASKED:
+        world.lease("revoke", found.lease)
+    else:
+        world.put(
+            f"{HOLDS}{world.unit}", services.encode(found._replace(step=RESUMING)), found.lease
+        )
+
+
+def seeds(usual, quick=0):
+    more = range(quick, int(os.environ.get("ELECTION_SEEDS", usual)))
+    return [*range(quick), *(pytest.param(each, marks=pytest.mark.long) for each in more)]
