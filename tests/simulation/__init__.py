@@ -8,8 +8,10 @@ What is real: the whole node (raftd.node), with the algorithm and the storage, o
 simulated lies below it: the disk (tests/raftd/storage/simulation.py), the network, the threads, the
 clocks, and the file of the state machine, whose tables are the real ones in SQLite's memory.
 
-`world` runs it all, `plan` says what a seed decides. `hosts` starts nodes, and deals with how they
-end; `process` is one life of one, and shows every step of it to `checker`, `sent` and `outcomes`.
-`nemesis` breaks things, `operators` and `clients` ask for things, and `settling` has the last word.
-Some seeds also have `locks`, with leases, or `accounts`, with transactions and watchers.
+    simulator/   runs the cluster, and injects the faults
+    checks/      has the properties that every run must satisfy
+    scenarios/   has the clients and situations that a seed can add
+    stories/     has scripted scenarios, which need no seed
+    mutants/     has deliberate bugs, which the checks must catch
+    model/       has small models for the model checker spin
 """

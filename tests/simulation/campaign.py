@@ -8,8 +8,8 @@ import time
 from collections import Counter
 from functools import cache
 
-from tests.simulation.plan import plan
-from tests.simulation.world import Result, World
+from tests.simulation.simulator.plan import plan
+from tests.simulation.simulator.world import Result, World
 
 
 def run_seed(seed: int) -> Result:

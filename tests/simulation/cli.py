@@ -9,10 +9,10 @@ from contextlib import nullcontext
 from pathlib import Path
 
 from tests.simulation import campaign, discovery, mutations
-from tests.simulation.plan import plan
-from tests.simulation.stage import play
-from tests.simulation.state_trace import StateTrace
-from tests.simulation.world import Result, World
+from tests.simulation.simulator.plan import plan
+from tests.simulation.simulator.stage import play
+from tests.simulation.simulator.state_trace import StateTrace
+from tests.simulation.simulator.world import Result, World
 
 STORIES = discovery.stories()
 

@@ -5,17 +5,17 @@ import pkgutil
 from pathlib import Path
 
 
-def modules(prefix):
-    """Import and return this package's modules whose names begin with `prefix`, sorted by name."""
-    names = sorted(each.name for each in pkgutil.iter_modules([str(Path(__file__).parent)]))
-    return [
-        importlib.import_module(f"{__package__}.{name}")
-        for name in names
-        if name.startswith(prefix)
-    ]
+def modules(folder):
+    """Import and return the modules in one of this package's folders, sorted by name."""
+    directory = Path(__file__).parent / folder
+    names = sorted(module.name for module in pkgutil.iter_modules([str(directory)]))
+    return [importlib.import_module(f"{__package__}.{folder}.{name}") for name in names]
 
 
 def stories(*, without=()):
-    """Return the stories by name. Each module stories*.py lists its own in `ALL`."""
-    found = (module for module in modules("stories") if module not in without)
-    return {name: story for module in found for name, story in module.ALL.items()}
+    """Return the stories by name, except for those of the modules in `without`."""
+    by_name = {}
+    for module in modules("stories"):
+        if module not in without:
+            by_name.update(module.ALL)
+    return by_name

@@ -2,7 +2,7 @@
 
 Each is a few lines that take the place of the right ones. For each a seed is written down that
 caught it when it was last looked for; should the code have changed so that it does not any more,
-others are tried, up to `LIMIT`. A bug that names a story (stories.py) needs no seed.
+others are tried, up to `LIMIT`. A bug that names a story needs no seed.
 
 Some bugs need so rare a coincidence that hundreds of seeds do not meet it. Ordinary tests show
 them. In tests/raftd/raft, a server
@@ -25,10 +25,10 @@ import msgspec
 
 from tests.simulation import discovery
 from tests.simulation.campaign import known_run
-from tests.simulation.patches import Patches
-from tests.simulation.plan import plan
-from tests.simulation.stage import Story, play
-from tests.simulation.world import Result, World
+from tests.simulation.simulator.patches import Patches
+from tests.simulation.simulator.plan import plan
+from tests.simulation.simulator.stage import Story, play
+from tests.simulation.simulator.world import Result, World
 
 KNOWN_SEEDS = Path(__file__).with_name("known_seeds.json")
 LIMIT = 200
@@ -87,7 +87,7 @@ def mutation(
 
 def every() -> list[Mutation]:
     """All of them; their modules register them when they are imported."""
-    discovery.modules("mutants_")
+    discovery.modules("mutants")
     return list(ALL.values())
 
 

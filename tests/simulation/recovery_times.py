@@ -5,10 +5,10 @@ Run it with `python -m tests.simulation.recovery_times`.
 
 import statistics
 
-from tests.simulation.degradations import KINDS, LARGE_KINDS
-from tests.simulation.degraded import Degraded
-from tests.simulation.stage import PLANS, play
-from tests.simulation.stories_degraded import PLAN, settled_nodes
+from tests.simulation.scenarios.degradations import KINDS, LARGE_KINDS
+from tests.simulation.scenarios.degraded import Degraded
+from tests.simulation.simulator.stage import PLANS, play
+from tests.simulation.stories.degraded import PLAN, settled_nodes
 
 SEEDS = 20
 

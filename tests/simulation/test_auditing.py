@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from tests.simulation.plan import plan
-from tests.simulation.world import World
+from tests.simulation.simulator.plan import plan
+from tests.simulation.simulator.world import World
 
 SEEDS = range(3000, 3012)
 

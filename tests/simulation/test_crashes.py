@@ -4,8 +4,8 @@ import os
 
 import pytest
 
-from tests.simulation import stories_crashes as stories
-from tests.simulation.stage import play
+from tests.simulation.simulator.stage import play
+from tests.simulation.stories import crashes as stories
 
 pytestmark = pytest.mark.long
 SEEDS = int(os.environ.get("CRASH_SEEDS", "18"))

@@ -18,10 +18,10 @@ from raftd.raft.key_changes import RenewKeys
 from raftd.wire import codec, joining
 from raftd.wire.client_messages import RosterRequest
 from tests.raftd.varlink.fake_node import FakeNode
-from tests.simulation import stories_keys
 from tests.simulation.campaign import one_line, run_seed
-from tests.simulation.keys import STRANGER, first_key
-from tests.simulation.stage import play
+from tests.simulation.scenarios.keys import STRANGER, first_key
+from tests.simulation.simulator.stage import play
+from tests.simulation.stories import keys as stories_keys
 
 
 @pytest.mark.parametrize("name", stories_keys.ALL)

@@ -10,11 +10,12 @@ from collections import Counter
 
 import pytest
 
-from tests.simulation import cli, mutations, stories
+from tests.simulation import cli, mutations
 from tests.simulation.campaign import known_run, one_line, run_seed
-from tests.simulation.plan import FAULTS, plan
-from tests.simulation.stage import play
-from tests.simulation.world import World
+from tests.simulation.simulator.plan import FAULTS, plan
+from tests.simulation.simulator.stage import play
+from tests.simulation.simulator.world import World
+from tests.simulation.stories import node as stories
 
 pytestmark = pytest.mark.xdist_group("simulation")  # one process counts the faults of all seeds
 BATCH = 2

@@ -12,9 +12,9 @@ import pytest
 
 from raftd.raft.raft import Raft
 from tests.raftd.state_trace.specification import Refused, judge
-from tests.simulation.plan import plan
-from tests.simulation.state_trace import StateTrace
-from tests.simulation.world import World
+from tests.simulation.simulator.plan import plan
+from tests.simulation.simulator.state_trace import StateTrace
+from tests.simulation.simulator.world import World
 
 pytestmark = pytest.mark.long
 

@@ -2,8 +2,10 @@
 
 import pytest
 
-from tests.simulation import discovery, stories, stories_keys
-from tests.simulation.stage import play
+from tests.simulation import discovery
+from tests.simulation.simulator.stage import play
+from tests.simulation.stories import keys as stories_keys
+from tests.simulation.stories import node as stories
 
 STORIES = discovery.stories(without=(stories, stories_keys))
 

@@ -1,0 +1,1 @@
+"""Deliberate bugs, by subject. mutations.py injects them one at a time."""
