@@ -101,12 +101,31 @@ class DiskHost:
             prefix = from_wire(parameters["prefix"]).decode()
             found = [self.items[key] for key in sorted(self.items) if key.startswith(prefix)]
             return {"items": found, "more": False}
+        if method == "Locks":
+            return {"claims": []}
         if method == "Txn":
-            (compare,), (change,) = parameters["compare"], parameters["then"]
-            if compare.get("modified") != self.items.get(KEY, {}).get("modified"):
-                return {"succeeded": False}
-            self.put(KEY, from_wire(change.get("value", "")).decode())
+            return {"succeeded": self._transact(parameters["compare"], parameters["then"])}
+        if method == "Put":
+            self._apply({"put": parameters["key"], "value": parameters["value"]})
         return {"succeeded": True, "lease": 1}
+
+    def _transact(self, comparisons, changes):
+        for comparison in comparisons:
+            item = self.items.get(from_wire(comparison["key"]).decode(), {})
+            if comparison.get("absent") and item:
+                return False
+            if "modified" in comparison and comparison["modified"] != item.get("modified"):
+                return False
+        for change in changes:
+            self._apply(change)
+        return True
+
+    def _apply(self, change):
+        if "put" in change:
+            self.put(from_wire(change["put"]).decode(), from_wire(change["value"]).decode())
+        else:
+            self.revision += 1
+            self.items.pop(from_wire(change["delete"]).decode(), None)
 
     def start(self, words, **_):
         self.commands.append(line := " ".join(words))

@@ -10,7 +10,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from raftd.ha.address.errors import AddressError
-from raftd.ha.address.interface import Place, choose
+from raftd.ha.address.interface import Place, choose, withdraw
 from raftd.ha.address.kernel import Assigned, Kernel, Link
 from raftd.ha.address.name import Address, parse
 from raftd.ha.address.neighbours import (
@@ -103,7 +103,15 @@ class FakeKernel(Kernel):
         return Link(self.names[index], is_up=True, mac=MAC)
 
     def addresses(self, version: int) -> list[Assigned]:
-        return self.assigned
+        return list(self.assigned)
+
+    def remove(self, ip: Address, index: int, length: int) -> None:
+        self.assigned = [
+            address for address in self.assigned if (address.ip, address.interface) != (ip, index)
+        ]
+
+    def close(self) -> None:
+        pass
 
 
 HOST = FakeKernel(lo="127.0.0.1/8", eth0="192.0.2.1/24 2001:db8::1/64", eth1="10.0.0.1/8")
@@ -155,6 +163,20 @@ def test_a_host_that_cannot_have_the_address_says_why(
 def test_an_address_that_an_earlier_process_has_left_is_taken_over() -> None:
     kernel = FakeKernel(eth0="192.0.2.1/24 192.0.2.10/32/us")
     assert choose(parse("192.0.2.10/24"), kernel).interface == 0
+
+
+def test_withdraw_removes_a_floating_address_but_not_a_permanent_one(monkeypatch) -> None:
+    kernel = FakeKernel(eth0="192.0.2.10/32/us", eth1="192.0.2.10/24")
+    monkeypatch.setattr("raftd.ha.address.interface.Kernel", lambda: kernel)
+    withdraw("192.0.2.10/24")
+    assert [address.interface for address in kernel.assigned] == [kernel.index("eth1")]
+
+
+def test_withdraw_keeps_the_same_link_local_address_on_another_interface(monkeypatch) -> None:
+    kernel = FakeKernel(eth0="fe80::10/128/us", eth1="fe80::10/128/us")
+    monkeypatch.setattr("raftd.ha.address.interface.Kernel", lambda: kernel)
+    withdraw("fe80::10/64/eth0")
+    assert [address.interface for address in kernel.assigned] == [kernel.index("eth1")]
 
 
 def test_ipv4_is_announced_in_both_forms_and_then_asked_for() -> None:

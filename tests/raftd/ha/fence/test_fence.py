@@ -65,6 +65,18 @@ def test_an_unreadable_deadline_stops_the_feeding(top, fifo):
     assert not fifo.read()
 
 
+def test_the_agent_clears_the_record_of_a_reset_only_while_its_set_is_not_fenced(top):
+    agent = FenceFiles("app.service", str(top))
+    record = top / "etc/raftd/elected/app.service.reset"
+    record.write_text("1700000000000\n")
+    agent.save_fence(100)
+    agent.clear_reset()
+    assert record.exists()
+    agent.save_fence(None)
+    agent.clear_reset()
+    assert not record.exists()
+
+
 @pytest.mark.parametrize("nowayout, words", [("1", "never be disarmed"), ("", "is not in /sys")])
 def test_an_unfit_device_is_refused_before_it_is_opened(top, nowayout, words):
     (top / "dev/dog").symlink_to(os.devnull)
