@@ -25,17 +25,14 @@ from raftctl.cli import root as raftctl
 from raftd.cli import cli as raftd
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.workloads import keys
+from tests.project.manual import BLOCK, PAGES, README, TUTORIAL, blocks
 from tests.support.in_memory import in_memory
 from tests.support.paths import REPOSITORY
 from tests.support.shown import is_as_shown
 from tests.support.stalls.meter import METER
 from tests.support.waiting import PATIENCE_S, wait_until
 
-README = REPOSITORY / "README.md"
 DOCS = REPOSITORY / "docs"
-TUTORIAL = REPOSITORY / "docs/tutorials/local-cluster.md"
-PAGES = (README, *sorted(set(REPOSITORY.glob("docs/**/*.md")) - {TUTORIAL}), TUTORIAL)
-"""The tutorial comes last, because it kills a node."""
 FOR_DEVELOPERS = [
     REPOSITORY / f"{name}.md" for name in ("ARCHITECTURE", "CONTRIBUTING", "CHANGELOG", "SECURITY")
 ]
@@ -43,12 +40,6 @@ SOCKET = "raftd-demo/node1/raftd.sock"
 READING = ("raftctl status", "raftctl members", "raftctl kv get", "raftctl locks", "raftctl jobs")
 READING += ("raftctl doctor", "timeout 3 python3 example.py")
 """These may be repeated, because it can take a moment until they show the expected output."""
-
-_BLOCK = re.compile(r"^ *```(\w+)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
-
-
-def blocks(page: Path, language: str) -> list[str]:
-    return [text for kind, text in _BLOCK.findall(page.read_text()) if kind == language]
 
 
 def examples(page: Path) -> Iterator[tuple[str, str]]:
@@ -109,7 +100,7 @@ def home() -> Iterator[Path]:
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
 def test_the_examples_print_what_they_show(page: Path, home: Path) -> None:
     exports = ""
-    for kind, text in _BLOCK.findall(page.read_text()):
+    for kind, text in BLOCK.findall(page.read_text()):
         if kind == "python":
             program = text.replace("/run/raftd/node1/raftd.sock", str(home / SOCKET))
             (home / "example.py").write_text(program)

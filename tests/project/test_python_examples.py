@@ -17,7 +17,7 @@ import pytest
 from pip._vendor.packaging.requirements import Requirement
 
 from raftd.client import Client, TimedOut
-from tests.project.test_docs import PAGES, blocks
+from tests.project.manual import PAGES, blocks
 from tests.support.daemons.cluster import Cluster
 from tests.support.daemons.node import Node
 from tests.support.paths import REPOSITORY

@@ -5,8 +5,11 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+import tempfile
 from contextlib import contextmanager
+from pathlib import Path
 
+import pytest
 from click.testing import CliRunner
 
 from raftd.cli import cli
@@ -100,3 +103,15 @@ class Site:
     def stop(self):
         for each in self.hosts:
             each.kill()
+
+
+@pytest.fixture
+def site(monkeypatch):
+    """Three hosts that are not yet set up. The test fails if a node logs a traceback."""
+    with tempfile.TemporaryDirectory() as directory:  # short enough for sockets
+        site = Site(Path(directory), monkeypatch)
+        yield site
+        site.stop()
+        for host in site.hosts:
+            log = host.log_file.read_text() if host.log_file.exists() else ""
+            assert "Traceback" not in log, log

@@ -6,11 +6,9 @@ import json
 import re
 import shutil
 import socket
-import tempfile
 from pathlib import Path
 
 import msgspec
-import pytest
 import trio
 
 from raftd.config import config
@@ -20,19 +18,9 @@ from raftd.transport import anonymous
 from raftd.wire import joining
 from tests.support.certificates import make, needs_openssl
 from tests.support.waiting import wait_until
-from tests.system.joining import Site, renewal
+from tests.system.joining import renewal
 
 pytestmark = needs_openssl
-
-
-@pytest.fixture
-def site(monkeypatch):
-    with tempfile.TemporaryDirectory() as directory:  # short enough for sockets
-        site = Site(Path(directory), monkeypatch)
-        yield site
-        site.stop()
-        for each in site.hosts:
-            assert not each.log_file.exists() or "Traceback" not in each.log_file.read_text()
 
 
 def _tokens(done):

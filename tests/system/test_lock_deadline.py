@@ -15,7 +15,7 @@ from tests.support.daemons.cluster import Cluster
 from tests.support.paths import REPOSITORY
 from tests.support.processes import locked_kib
 from tests.support.waiting import wait_until
-from tests.system.test_locks import raftctl, result
+from tests.system.background import raftctl, result
 
 pytestmark = pytest.mark.xdist_group("lock_deadline")
 PROGRAM = """

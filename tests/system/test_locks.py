@@ -18,8 +18,8 @@ from raftd.client import Client
 from raftd.ha.base.exit_codes import ExitCode
 from tests.support.daemons.cluster import Cluster
 from tests.support.daemons.node import Node
-from tests.support.paths import REPOSITORY
-from tests.support.waiting import EXPIRY_PATIENCE_S, PATIENCE_S, wait_until
+from tests.support.waiting import EXPIRY_PATIENCE_S, wait_until
+from tests.system.background import raftctl, result
 from tests.system.partitions import partitionable_cluster
 
 WORK = """
@@ -42,25 +42,6 @@ def hosts(cluster: Cluster) -> list[Node]:
     """Two followers and the leader."""
     leader = cluster.wait_for_leader()
     return [*cluster.others(leader), leader]
-
-
-def raftctl(node: Node, *words: str) -> subprocess.Popen[str]:
-    return subprocess.Popen(
-        [sys.executable, "-m", "raftctl", "--timeout", "20", "--socket", str(node.socket), *words],
-        cwd=REPOSITORY,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-    )
-
-
-def result(run: subprocess.Popen[str]) -> tuple[int, str, str]:
-    with run:
-        try:
-            out, errors = run.communicate(timeout=PATIENCE_S)
-        finally:
-            run.kill()
-    return run.returncode, out, errors
 
 
 def works(log: Path, who: str) -> Callable[[], bool]:

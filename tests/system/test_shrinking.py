@@ -10,7 +10,7 @@ from tests.support.daemons.commands import raftctl
 from tests.support.daemons.node import Node
 from tests.support.paths import REPOSITORY
 from tests.support.waiting import wait_until
-from tests.system.test_state import fill
+from tests.system.filling import fill
 
 PAGE = (REPOSITORY / "docs/troubleshooting/runbooks.md").read_text()
 RUNBOOK = PAGE.split("\n## Shrink the database file\n")[1].split("\n## ")[0]

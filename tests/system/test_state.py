@@ -13,14 +13,7 @@ from tests.support.daemons.cluster import STEADY, Cluster
 from tests.support.daemons.commands import raftctl
 from tests.support.daemons.node import Node
 from tests.support.waiting import wait_until
-
-
-def fill(node: Node, count: int, size: int = 100, prefix: str = "key") -> dict[str, str]:
-    written = {f"{prefix}{number}": f"{number}".ljust(size, "v") for number in range(count)}
-    with node.client() as client:
-        for key, value in written.items():
-            client.put(key, value)
-    return written
+from tests.system.filling import fill
 
 
 def _first_index(node: Node) -> int:

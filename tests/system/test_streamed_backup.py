@@ -14,7 +14,7 @@ from raftd.storage import backup
 from tests.raftd.offline.node import configuration
 from tests.support.daemons.cluster import Cluster
 from tests.support.paths import REPOSITORY
-from tests.system.test_state import fill
+from tests.system.filling import fill
 
 pytestmark = pytest.mark.xdist_group("streamed-backup")
 

@@ -5,8 +5,7 @@ from base64 import b64decode
 
 from tests.hosts.arm64.guest import NETWORK
 from tests.hosts.disks.lab import until
-from tests.hosts.package.pages import section_of
-from tests.hosts.package.test_readme import README, check_examples
+from tests.hosts.package.pages import README, check_examples, section_of
 from tests.raftd.etcd.clients import Grpc
 
 VIP = f"{NETWORK}.10"

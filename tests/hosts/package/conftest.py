@@ -17,6 +17,7 @@ from tests.compatibility.upgrade import history
 from tests.hosts.package import debian, earlier
 from tests.hosts.package.hosts import Hosts
 from tests.hosts.package.machine import Machine
+from tests.hosts.package.services import SERVICES
 
 _HERE = Path(__file__).parent
 _LONG_ON_LATER_SYSTEMS = {"test_hosts", "test_jobs", "test_locks", "test_next_start", "test_reboot"}
@@ -121,5 +122,29 @@ def old_hosts(request, system, shared, tmp_path):
         debian.installed(system, earlier.package_of(request.param)) as tree,
         Hosts.boot(tree, shared, tmp_path) as hosts,
     ):
+        hosts.form_cluster("--trust-network")
+        yield hosts
+
+
+@pytest.fixture(scope="module")
+def with_services(system, shared):
+    """A Debian system with the package and with all of SERVICES."""
+    tree = debian.system(system.name.partition("-")[0], *SERVICES, "curl", "iproute2", "procps")
+    with debian.installed(tree, shared / "raftd.deb") as copy:
+        yield copy
+
+
+@pytest.fixture(scope="module")
+def with_tools(system, shared):
+    """A Debian system with the package, PostgreSQL and the `ip` command."""
+    tree = debian.system(system.name.partition("-")[0], "postgresql", "iproute2")
+    with debian.installed(tree, shared / "raftd.deb") as copy:
+        yield copy
+
+
+@pytest.fixture
+def servers(with_tools, shared, tmp_path):
+    """Like `three_hosts`, but the hosts also have PostgreSQL and the `ip` command."""
+    with Hosts.boot(with_tools, shared, tmp_path) as hosts:
         hosts.form_cluster("--trust-network")
         yield hosts

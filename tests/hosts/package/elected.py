@@ -59,3 +59,10 @@ def turns(hosts: Hosts) -> list[str]:
     for (_, end, node), (start, _, following) in pairwise(found):
         assert end < start, f"{node} ran it until {end}, and {following} from {start} on"
     return [node for _, _, node in found]
+
+
+def drop_in(host: Machine, text: str) -> None:
+    """Write the drop-in test.conf of app.service, and make systemd load it."""
+    host.run("mkdir", "-p", "/etc/systemd/system/app.service.d")
+    host.write("/etc/systemd/system/app.service.d/test.conf", text)
+    host.run("systemctl", "daemon-reload")

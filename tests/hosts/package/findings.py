@@ -56,3 +56,9 @@ def no_false_alarms(hosts: Hosts) -> Iterator[None]:
             alarms = {str(f) for each in statuses for f in each if f["code"] in SETUP_CODES}
             assert not alarms, f"false alarms: {sorted(alarms)}"
     assert any(not each or each[0]["code"] != NO_STATUS for each in statuses), statuses
+
+
+def findings(host: Machine) -> dict[tuple[str, str], Finding]:
+    """Return the findings of `raftctl doctor` on the host, by code and subject."""
+    report = json.loads(host.run("raftctl", "-o", "json", "doctor", check=False).stdout)
+    return {(finding["code"], finding["subject"]): finding for finding in report["findings"]}

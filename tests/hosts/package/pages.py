@@ -4,7 +4,9 @@ import re
 
 from tests.hosts.package.hosts import ADDRESSES, tokens_in
 from tests.support.paths import REPOSITORY
+from tests.support.shown import is_as_shown
 
+README = REPOSITORY / "README.md"
 DOCS = REPOSITORY / "docs"
 NODES = [*ADDRESSES]
 WHERE = {
@@ -42,3 +44,12 @@ def section_of(page, heading):
 
 def recipe(heading):
     return section_of(DOCS / "install/recipes.md", heading)
+
+
+def check_examples(host, text):
+    """Run each line of `text` that begins with "# ", and expect the lines after it as output."""
+    examples = re.findall(r"^# (.*)\n((?:(?!# |```).*\n)*)", text, re.MULTILINE)
+    assert examples
+    for command, shown in examples:
+        output = host.sh(f"cd /root; {command}")
+        assert is_as_shown(output, shown), f"# {command}\n{output}"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from concurrent.futures import ThreadPoolExecutor
 from itertools import pairwise
 
@@ -10,7 +9,9 @@ import pytest
 
 from tests.hosts.package import debian
 from tests.hosts.package.elected import ELECT, enable, install
+from tests.hosts.package.findings import findings
 from tests.hosts.package.hosts import Hosts
+from tests.hosts.package.suites import ONLY_THE_FIRST_IS_SHORT
 
 ADDRESS = "raftd-address@192.0.2.10-24.service"
 NEEDRESTART = """
@@ -19,10 +20,6 @@ cp -p $library $library.new
 mv $library.new $library
 needrestart -l -r a 2>&1
 """
-ONLY_THE_FIRST_IS_SHORT = [
-    debian.SUITES[0],
-    *(pytest.param(each, marks=pytest.mark.long) for each in debian.SUITES[1:]),
-]
 
 
 @pytest.fixture
@@ -40,11 +37,6 @@ def with_needrestart(system, shared, tmp_path):
             host.write("/etc/systemd/system/app.service.d/address.conf", binding)
         enable(hosts)
         yield hosts
-
-
-def findings(host):
-    found = json.loads(host.run("raftctl", "-o", "json", "doctor", check=False).stdout)
-    return {(each["code"], each["subject"]): each for each in found["findings"]}
 
 
 def wait_until_outdated(host, units):

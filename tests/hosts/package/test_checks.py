@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.hosts.package.elected import ELECT, RUNS, install
-from tests.hosts.package.test_automation import ONLY_THE_FIRST_IS_SHORT, findings
+from tests.hosts.package.findings import findings
+from tests.hosts.package.suites import ONLY_THE_FIRST_IS_SHORT
 
 FILE = "/etc/raftd/units/app.toml"
 NOTIFY = """notify = '''

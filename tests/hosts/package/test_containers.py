@@ -12,34 +12,14 @@ import pytest
 
 from tests.compatibility.upgrade.history import V0_3_0
 from tests.hosts.package import debian, earlier
+from tests.hosts.package.containers import PREPARE, WORKS, follow_recipe, tree_with_engines
 from tests.hosts.package.elected import moves_from
 from tests.hosts.package.hosts import Hosts
-from tests.hosts.package.pages import DOCS, follow, section_of
-from tests.hosts.package.test_sets import install
+from tests.hosts.package.sets import install
 
 pytestmark = pytest.mark.long
-
-# In a container, the engines can use neither overlays, nor a firewall, nor most controllers.
-PREPARE = r"""
-mkdir -p /image /etc/docker /etc/containers
-cp /bin/busybox /image
-echo 'trap "" TERM INT; while :; do /busybox sleep 1; done' >/image/work
-echo '{"storage-driver": "vfs", "iptables": false, "bridge": "none"}' >/etc/docker/daemon.json
-printf '[storage]\ndriver="vfs"\nrunroot="/run/containers"\ngraphroot="/var/lib/containers"\n' \
-    >/etc/containers/storage.conf
-printf '[containers]\npids_limit=0\ndefault_ulimits=[]\n' >/etc/containers/containers.conf
-systemctl reset-failed; systemctl restart docker
-tar -C /image -c . | $ENGINE import --change 'CMD ["/busybox", "sh", "/work"]' - localhost/work
-"""
-WORKS = "pgrep -fx '/busybox sh /work'"
 FREEZE = "pkill -{} -x 'dockerd|containerd|containerd-shim'"
 UNPROTECTED = "raftctl -o json status | grep -A4 service-unprotected"
-
-
-def tree_with_engines(system):
-    suite = system.name.partition("-")[0]
-    docker = ["docker.io"] if suite == "bookworm" else ["docker.io", "docker-cli"]
-    return debian.system(suite, "busybox-static", *docker, "docker-compose", "podman", "procps")
 
 
 @pytest.fixture
@@ -53,16 +33,6 @@ def hosts(request, system, shared, tmp_path):
     ):
         hosts.form_cluster("--trust-network")
         yield hosts
-
-
-def follow_recipe(hosts, heading, *, has_units_add=True):
-    for host in hosts.values():
-        host.sh(f"ENGINE={'podman' if 'Podman' in heading else 'docker'}\n{PREPARE}")
-    section = section_of(DOCS / "ha/containers.md", f"{heading}\n")
-    if not has_units_add:
-        section = section.replace("raftctl units add ", "systemctl enable --now raftd-elect@")
-    follow(section, hosts, "IMAGE=localhost/work")
-    hosts["node1"].until(WORKS)
 
 
 @contextmanager

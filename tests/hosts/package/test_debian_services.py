@@ -3,27 +3,14 @@
 from __future__ import annotations
 
 import json
-import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 
 import pytest
 
-from tests.hosts.package import debian
 from tests.hosts.package.hosts import Hosts
+from tests.hosts.package.services import SERVICES, UNITS, holder, never_twice
 
 pytestmark = pytest.mark.long
-
-SERVICES = {
-    # unit: its main process, and a command that succeeds where it works
-    "nginx": ("nginx", "curl -sf -m 5 http://192.0.2.10/"),
-    "haproxy": ("haproxy", "curl -sf -m 5 http://localhost:8080/"),
-    "postgresql": ("postgres", "pg_isready"),
-    "redis-server": ("redis-server", "redis-cli ping"),
-    "postfix": ("master", "curl -s -m 5 -X NOOP smtp://localhost/ | grep ^250"),
-    "cron": ("cron", "pgrep -x cron"),
-}
-UNITS = " ".join(SERVICES)
 AGENTS = " ".join(f"raftd-elect@{each}" for each in SERVICES)
 ADDRESS = "raftd-address@192.0.2.10-24.service"
 HAPROXY = r"printf '\nfrontend test\n bind :8080\n monitor-uri /\n' >>/etc/haproxy/haproxy.cfg"
@@ -43,13 +30,6 @@ ARCHIVES = (
 )
 
 
-@pytest.fixture(scope="module")
-def with_services(system, shared):
-    tree = debian.system(system.name.partition("-")[0], *SERVICES, "curl", "iproute2", "procps")
-    with debian.installed(tree, shared / "raftd.deb") as copy:
-        yield copy
-
-
 @pytest.fixture
 def hosts(with_services, shared, tmp_path):
     with Hosts.boot(with_services, shared, tmp_path) as hosts:
@@ -59,46 +39,6 @@ def hosts(with_services, shared, tmp_path):
 def everywhere(hosts, script):
     with ThreadPoolExecutor() as pool:
         list(pool.map(lambda host: host.sh(script), hosts.values()))
-
-
-def has_processes(host, unit):
-    """Instances are in a slice of their own."""
-    groups = (f"{unit}.service", "system-{}.slice".format(unit.replace("-", r"\x2d")))
-    return any(map(host.has_processes, groups))
-
-
-@contextmanager
-def never_twice(hosts, *units):
-    seen, twice, done = set(), set(), threading.Event()
-
-    def watch():
-        while not done.wait(0.05):
-            for unit in units:
-                nodes = [node for node in hosts if has_processes(hosts[node], unit)]
-                seen.update((unit, node) for node in nodes)
-                if len(nodes) > 1 and has_processes(hosts[nodes[0]], unit):  # not just moved
-                    twice.add((unit, *nodes))
-
-    with ThreadPoolExecutor() as pool:
-        watcher = pool.submit(watch)
-        try:
-            yield
-        finally:
-            done.set()
-        watcher.result()
-    assert not twice
-    assert all(sum(each == unit for each, _ in seen) > 1 for unit in units), "it saw them move"
-
-
-def holder(hosts, unit, *, other_than="none"):
-    """Wait until the service works on the host that is said to run it."""
-    asked = hosts["node2" if other_than == "node1" else "node1"]
-    line = f"^{unit}(.service)? +node. +runs  "
-    script = f"raftctl units | grep -E '{line}' | grep -v '{other_than}  runs'"
-    node = asked.until(f"{script} || ! sleep 0.5", 120).split()[1]
-    if unit in SERVICES:
-        hosts[node].until(SERVICES[unit][1])
-    return node
 
 
 def test_six_services_through_crash_move_partition_and_reinstallation(three_hosts):

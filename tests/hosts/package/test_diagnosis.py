@@ -13,7 +13,7 @@ import pytest
 
 from tests.hosts.package.hosts import ADDRESSES, Hosts
 from tests.hosts.package.machine import hierarchies
-from tests.hosts.package.test_debian_services import UNITS, with_services  # noqa: F401
+from tests.hosts.package.services import UNITS
 from tests.system.clock import require_library
 
 PREPARE = f"""
@@ -189,7 +189,7 @@ def suffer(hosts, fault):
 
 @pytest.mark.long
 @pytest.mark.skipif(not all(map(shutil.which, ("strace", "nft"))), reason="needs strace and nft")
-def test_doctor_and_explain(with_services, shared, tmp_path):  # noqa: F811
+def test_doctor_and_explain(with_services, shared, tmp_path):
     require_library()
     with Hosts.boot(with_services, shared, tmp_path) as hosts:
         form(hosts)

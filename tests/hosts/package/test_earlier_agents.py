@@ -14,8 +14,8 @@ import pytest
 from tests.compatibility.upgrade.history import V0_2_0, V0_3_0
 from tests.hosts.chaos.shapes import KEEPER, WATCHDOG
 from tests.hosts.chaos.watchdog import Watchdog
-from tests.hosts.package import debian
 from tests.hosts.package.elected import ELECT, STUBBORN, enable, turns, wait_for_work
+from tests.hosts.package.suites import ONLY_THE_FIRST_IS_SHORT
 from tests.support.stalls.cgroups import OWN_GROUP
 from tests.support.waiting import EXPIRY_PATIENCE_S
 
@@ -24,10 +24,6 @@ UNITS = "/etc/systemd/system"
 MOUNT = "srv-data.mount"
 WEB = "raftd-elect@web"
 FENCED_SET = f"[Unit]\nBindsTo={ADDRESS}\nAfter={ADDRESS}\nRequiresMountsFor=/srv/data\n"
-ONLY_THE_FIRST_IS_SHORT = [
-    debian.SUITES[0],
-    *(pytest.param(suite, marks=pytest.mark.long) for suite in debian.SUITES[1:]),
-]
 
 
 def upgrade(host, node):

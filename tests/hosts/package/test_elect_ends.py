@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.hosts.package.test_sets import SLEEPS, active
-from tests.hosts.package.test_unit_shapes import elect
+from tests.hosts.package.sets import SLEEPS, active, elect
 
 MOUNT = "[Mount]\nWhat=tmpfs\nWhere=/srv/data\nType=tmpfs\n"
 NEEDS = "[Unit]\nRequiresMountsFor=/srv/data\n"

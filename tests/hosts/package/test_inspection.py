@@ -10,10 +10,10 @@ from contextlib import contextmanager
 import pytest
 
 from tests.hosts.package import debian
+from tests.hosts.package.containers import follow_recipe, tree_with_engines
 from tests.hosts.package.hosts import Hosts
-from tests.hosts.package.test_automation import ONLY_THE_FIRST_IS_SHORT
-from tests.hosts.package.test_containers import follow_recipe, tree_with_engines
-from tests.hosts.package.test_units_add import UNITS, units
+from tests.hosts.package.suites import ONLY_THE_FIRST_IS_SHORT
+from tests.hosts.package.units_command import UNITS, units
 
 IPV4, IPV6 = "192.0.2.10", "2001:db8::10"
 DATA = {

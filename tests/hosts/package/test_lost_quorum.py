@@ -10,8 +10,8 @@ import pytest
 
 from tests.hosts.package.pages import DOCS, section_of
 from tests.hosts.package.probe import ADDRESS, Probe
-from tests.hosts.package.test_debian_services import holder, never_twice
-from tests.hosts.package.test_units_add import units
+from tests.hosts.package.services import holder, never_twice
+from tests.hosts.package.units_command import units
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 

@@ -4,10 +4,9 @@ import re
 
 import pytest
 
-from tests.hosts.package.elected import ELECT, RUNS, enable, install
+from tests.hosts.package.elected import ELECT, RUNS, drop_in, enable, install
 from tests.hosts.package.hosts import tokens_in
 from tests.hosts.package.pages import DOCS, section_of
-from tests.hosts.package.test_recovery import drop_in
 
 SAVED = "/etc/raftd/elected/app.service.settings"
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.hosts.package.hosts import Hosts
 from tests.hosts.package.machine import Machine
-from tests.hosts.package.test_reboot import prepare, whose_turn
+from tests.hosts.package.reboots import prepare, whose_turn
 
 pytestmark = pytest.mark.long
 HOMES = {"one": "node1", "two": "node2", "three": "node3", "four": "node3"}

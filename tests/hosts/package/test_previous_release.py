@@ -14,7 +14,7 @@ from tests.hosts.package import debian
 from tests.hosts.package.elected import ELECT
 from tests.hosts.package.findings import findings_of, no_false_alarms
 from tests.hosts.package.pages import DOCS
-from tests.hosts.package.test_earlier_agents import ONLY_THE_FIRST_IS_SHORT
+from tests.hosts.package.suites import ONLY_THE_FIRST_IS_SHORT
 from tests.support.waiting import EXPIRY_PATIENCE_S, wait_until
 
 UNITS = "/etc/systemd/system"

@@ -1,24 +1,11 @@
 """Runs the README's commands on fresh hosts, and compares their output with the page."""
 
-import re
 import time
 
 from raftd import __version__
 from tests.hosts.package.hosts import Hosts
-from tests.hosts.package.pages import follow, section_of
+from tests.hosts.package.pages import README, check_examples, follow, section_of
 from tests.hosts.package.probe import ADDRESS, Probe
-from tests.support.paths import REPOSITORY
-from tests.support.shown import is_as_shown
-
-README = REPOSITORY / "README.md"
-
-
-def check_examples(host, text):
-    examples = re.findall(r"^# (.*)\n((?:(?!# |```).*\n)*)", text, re.MULTILINE)
-    assert examples
-    for command, shown in examples:
-        output = host.sh(f"cd /root; {command}")
-        assert is_as_shown(output, shown), f"# {command}\n{output}"
 
 
 def test_one_host_grows_into_three_with_a_virtual_ip(system, shared, tmp_path):

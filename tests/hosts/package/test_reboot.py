@@ -2,23 +2,17 @@
 
 from __future__ import annotations
 
-import json
 import threading
-import time
 from collections.abc import Set as AbstractSet
 from concurrent.futures import ThreadPoolExecutor
 from typing import Self
 
 from tests.hosts.package.findings import no_false_alarms
 from tests.hosts.package.hosts import Hosts
-from tests.hosts.package.machine import DEADLINE_S, Failed, Machine
+from tests.hosts.package.machine import DEADLINE_S
+from tests.hosts.package.reboots import prepare, whose_turn
 from tests.support.waiting import wait_until
 
-_DROP_INS = {
-    "timer": "[Timer]\nOnCalendar=*:*:0/2\n",
-    "service": "[Unit]\nStartLimitIntervalSec=0\n[Service]\nEnvironment=WINDOW=00:00-24:00\n",
-}
-_CHECK = "#!/bin/sh\n! test -e /var/broken\n"
 _LATER = """
 import sys, time
 now = time.time
@@ -27,32 +21,6 @@ sys.path.insert(0, "/usr/lib/raftd")
 from raftctl.cli import main
 sys.exit(main(["--timeout=30", "reboot", "--when-needed"]))
 """
-
-
-def prepare(machine: Machine) -> None:
-    """It needs a reboot, and does not work after it."""
-    for unit, text in _DROP_INS.items():
-        machine.run("mkdir", "-p", f"/etc/systemd/system/raftd-reboot.{unit}.d")
-        machine.write(f"/etc/systemd/system/raftd-reboot.{unit}.d/test.conf", text)
-    machine.run("mkdir", "/etc/raftd/healthy.d")
-    machine.write("/etc/raftd/healthy.d/app", _CHECK)
-    machine.sh("chmod +x /etc/raftd/healthy.d/app; touch /var/broken /run/reboot-required")
-    assert machine.sh("systemctl is-enabled raftd-reboot.timer || true") == "disabled"
-    machine.run("systemctl", "enable", "--now", "raftd-reboot.timer")
-
-
-def whose_turn(hosts: Hosts, expected: AbstractSet[str | None]) -> str:
-    """Wait until one of `expected` has the turn."""
-    end = time.monotonic() + DEADLINE_S
-    while time.monotonic() < end:
-        for machine in hosts.values():
-            done = machine.run("raftctl", "-o", "json", "reboot", "--status", check=False)
-            if done.returncode == 0:
-                turn = json.loads(done.stdout)["turn"]
-                node = None if turn is None else turn["node"]
-                if node in expected:
-                    return str(node)
-    raise Failed(f"none of {expected} gets the turn")
 
 
 def next_to_reboot(hosts: Hosts, waiting: AbstractSet[str]) -> str:

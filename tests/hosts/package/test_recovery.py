@@ -4,19 +4,13 @@ from __future__ import annotations
 
 import json
 
-from tests.hosts.package.elected import ELECT, enable, moves_from, wait_for_work
+from tests.hosts.package.elected import ELECT, drop_in, enable, moves_from, wait_for_work
 from tests.hosts.package.hosts import Hosts
 from tests.hosts.package.machine import Machine
 
 RESTARTS = "[Service]\nRestart=always\nExecStop=/bin/false\n[Unit]\nStartLimitIntervalSec=0\n"
 """Each stop counts as a failure for systemd, as with a service that exits with 143 on SIGTERM."""
 ADDRESS = "raftd-elect@raftd-address@198.51.100.10-24"
-
-
-def drop_in(host: Machine, text: str) -> None:
-    host.run("mkdir", "-p", "/etc/systemd/system/app.service.d")
-    host.write("/etc/systemd/system/app.service.d/test.conf", text)
-    host.run("systemctl", "daemon-reload")
 
 
 def end_process(host: Machine, signal: str) -> None:

@@ -9,8 +9,8 @@ import pytest
 
 from tests.hosts.package.elected import APP
 from tests.hosts.package.hosts import tokens_in
-from tests.hosts.package.test_debian_services import holder, never_twice
-from tests.hosts.package.test_units_add import units
+from tests.hosts.package.services import holder, never_twice
+from tests.hosts.package.units_command import units
 
 pytestmark = pytest.mark.long
 

@@ -3,16 +3,8 @@
 import pytest
 
 from tests.hosts.package.elected import APP, install, turns
-from tests.hosts.package.test_units_add import (  # noqa: F401 - fixtures
-    UNITS,
-    owners,
-    refused,
-    servers,
-    units,
-    with_tools,
-)
+from tests.hosts.package.units_command import UNITS, owners, refused, units
 
-# ruff: noqa: F811
 pytestmark = pytest.mark.long
 IP, OTHER = "192.0.2.10", "192.0.2.11"
 

@@ -7,8 +7,8 @@ import pytest
 from tests.hosts.package import debian
 from tests.hosts.package.findings import findings_of
 from tests.hosts.package.hosts import Hosts
-from tests.hosts.package.test_debian_services import holder, never_twice
-from tests.hosts.package.test_units_add import units
+from tests.hosts.package.services import holder, never_twice
+from tests.hosts.package.units_command import units
 
 pytestmark = pytest.mark.long
 

@@ -7,9 +7,8 @@ import json
 import pytest
 
 from tests.hosts.package.elected import ELECT, enable, moves_from, turns
+from tests.hosts.package.sets import ADDRESS, SLEEPS, active, install
 
-SLEEPS = "[Service]\nExecStart=sleep infinity\n"
-ADDRESS = r"raftd-address@192.0.2.10-24-br\x2dlan.service"
 BOUND = f"[Unit]\nBindsTo={ADDRESS}\nAfter={ADDRESS}\n"
 PART = "[Unit]\nPartOf=web.target\n"
 WEB = {
@@ -37,17 +36,6 @@ SET = {
     ADDRESS: "address",
     "srv-own.mount": "mount",
 }
-
-
-def install(host, units):
-    for name, text in units.items():
-        host.write(f"/etc/systemd/system/{name}", text)
-    host.sh("systemctl daemon-reload; systemctl start raftd@node1")
-
-
-def active(host, *units):
-    states = host.run("systemctl", "is-active", *units, check=False).stdout.split()
-    return [unit for unit, state in zip(units, states, strict=True) if state == "active"]
 
 
 def test_a_set_starts_fails_and_stops_as_a_whole_and_never_without_the_lock(host):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.hosts.package.test_unit_shapes import elect
+from tests.hosts.package.sets import elect
 
 SLICE = "machine-app.slice"
 STUBBORN = f"--slice={SLICE} -p KillSignal=SIGWINCH -p TimeoutStopSec=infinity sleep infinity"

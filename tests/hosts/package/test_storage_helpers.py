@@ -7,7 +7,7 @@ import pytest
 
 from tests.compatibility.upgrade.history import V0_6_0
 from tests.hosts.package import earlier
-from tests.hosts.package.test_sets import SLEEPS, active, install
+from tests.hosts.package.sets import SLEEPS, active, install
 
 FSCK = "systemd-fsck@dev-sdb1.service"
 HELPER = """[Unit]

@@ -4,19 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from tests.hosts.package.test_sets import ADDRESS, SLEEPS, active, install
+from tests.hosts.package.sets import ADDRESS, SLEEPS, active, elect, install
 
 pytestmark = pytest.mark.long
 
 SCRIPT = """#!/bin/sh
 case $1 in start) sleep infinity & echo $! >/run/app.pid ;; stop) kill $(cat /run/app.pid) ;; esac
 """
-
-
-def elect(host, units, name="app.service"):
-    install(host, units)
-    host.sh(f"systemctl enable --now raftd-elect@{name}")
-    host.until(f"raftctl units | grep '{name} *node1  runs'")
 
 
 def test_an_init_script_fails_when_its_daemon_is_gone(host):

@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-import json
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.hosts.package import debian
 from tests.hosts.package.elected import APP, install, turns, wait_for_work
-from tests.hosts.package.hosts import CLIENT, Hosts
-from tests.hosts.package.test_automation import ONLY_THE_FIRST_IS_SHORT
+from tests.hosts.package.hosts import CLIENT
+from tests.hosts.package.suites import ONLY_THE_FIRST_IS_SHORT
+from tests.hosts.package.units_command import UNITS, files, owners, refused, units
 
-UNITS = "/etc/systemd/system"
 ADDRESS = "raftd-address@192.0.2.10-24"
 SCRIPT = """#!/bin/sh
 ### BEGIN INIT INFO
@@ -25,43 +23,9 @@ case $1 in start) sleep 9999 & echo $! >/run/old.pid;; stop) kill $(cat /run/old
 """
 
 
-@pytest.fixture(scope="module")
-def with_tools(system, shared):
-    tree = debian.system(system.name.partition("-")[0], "postgresql", "iproute2")
-    with debian.installed(tree, shared / "raftd.deb") as copy:
-        yield copy
-
-
-@pytest.fixture
-def servers(with_tools, shared, tmp_path):
-    with Hosts.boot(with_tools, shared, tmp_path) as hosts:
-        hosts.form_cluster("--trust-network")
-        yield hosts
-
-
-def units(host, words):
-    return json.loads(host.sh(f"raftctl -o json units {words}"))
-
-
 def everywhere(hosts, words):
     with ThreadPoolExecutor() as pool:
         return list(pool.map(lambda host: units(host, words), hosts.values()))
-
-
-def files(host):
-    return host.sh(f"find /etc/raftd {UNITS} ! -type d -printf '%p %s\\n' | sort")
-
-
-def refused(host, words, status=6):
-    """Return the error of a command that must fail without changing a file."""
-    before = files(host)
-    done = host.run("sh", "-c", f"raftctl units {words}", check=False)
-    assert (done.returncode, files(host)) == (status, before), done
-    return done.stderr
-
-
-def owners(hosts, ip):
-    return [node for node, host in hosts.items() if host.sh(f"ip address show to {ip}")]
 
 
 @pytest.mark.parametrize("system", ONLY_THE_FIRST_IS_SHORT, indirect=True)

@@ -10,7 +10,7 @@ from raftd.state_machine.kv.schema import TABLES
 from tests.compatibility.upgrade.releases import CURRENT, V0_5_0, install, raftctl
 from tests.compatibility.upgrade.scenarios import cluster_of
 from tests.support.waiting import wait_until
-from tests.system.test_state import fill
+from tests.system.filling import fill
 
 
 def measure(node):

@@ -3,7 +3,8 @@
 import pytest
 
 from tests.compatibility.upgrade import history, releases
-from tests.system.test_single_node import finish, site, systemd  # noqa: F401 - fixtures
+from tests.system.joining import site  # noqa: F401 - a fixture
+from tests.system.single_node import finish, systemd  # noqa: F401 - systemd is a fixture
 
 
 @pytest.mark.parametrize(
