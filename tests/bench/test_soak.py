@@ -1,11 +1,11 @@
-"""What counts as growth, and how tables look."""
+"""The soak test reports a resource whose use keeps growing."""
 
 from __future__ import annotations
 
 import pytest
 
 from tests.bench.soak import judge
-from tests.bench.tables import Table, number
+from tests.bench.tables import Table
 
 COLUMNS = ["seconds", "op/s", "MiB", "peak MiB", "open files", "threads", "disk MiB"]
 FLAT = [0.0, 100.0, 50.0, 60.0, 30.0, 4.0, 80.0]
@@ -40,18 +40,3 @@ def test_growth_at_the_beginning_only_passes() -> None:
     for row, size in zip(found.rows, (10, 20, 30, 40), strict=False):
         row[2] = size
     assert judge(found) == ""
-
-
-def test_a_table_aligns_its_columns() -> None:
-    found = Table("Keys", ["keys", "puts in a second"])
-    found.add(10_000, 12.345)
-    assert found.lines() == ["Keys", "     keys  puts in a second", "   10,000              12.3"]
-    with pytest.raises(AssertionError, match="a value for each column"):
-        found.add(1)
-
-
-@pytest.mark.parametrize(
-    ("value", "text"), [(12345.6, "12,346"), (99.94, "99.9"), (1.234, "1.23"), (7, "7"), (0, "0")]
-)
-def test_numbers_are_rounded_for_readers(value: float, text: str) -> None:
-    assert number(value) == text

@@ -1,6 +1,7 @@
 """Rules for modules that the contracts in pyproject.toml cannot express."""
 
 import ast
+import re
 from graphlib import TopologicalSorter
 
 import grimp
@@ -27,3 +28,18 @@ def test_the_raft_algorithm_is_synchronous():
     assert files
     for file in files:
         assert ast.AsyncFunctionDef not in map(type, ast.walk(ast.parse(file.read_text()))), file
+
+
+def test_a_running_daemon_imports_no_further_modules() -> None:
+    """An upgrade replaces the modules of running daemons. What they import later would have another
+    version. Only the command line may import later, before it starts a daemon."""
+    late = re.compile(
+        r"^[ \t]+((?:import|from) (?:raftd|trio|pynng|msgspec)\b[^#\n]*[^#\s])", re.MULTILINE
+    )
+    at_start = {"daemon/run.py", "daemon/formats.py", "ha/disk/main.py", "ha/fence/main.py"}
+    for file in (REPOSITORY / "raftd").rglob("*.py"):
+        name = str(file.relative_to(REPOSITORY / "raftd"))
+        if file.parent.name not in {"cli", "setup", "offline"} and name not in at_start:
+            text, *for_types = file.read_text().split("if TYPE_CHECKING:")
+            text += "".join(each.partition("\n\n")[2] for each in for_types)
+            assert late.findall(text) == [], file

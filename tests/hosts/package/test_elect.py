@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.hosts.package.elected import (
     ELECT,
     STUBBORN,
@@ -130,3 +132,12 @@ def test_the_address_that_a_unit_needs_stops_with_it(host: Machine) -> None:
     host.run("systemctl", "start", f"raftd-elect@{address}")
     host.until(f"systemctl is-active {address}")
     host.until(f"raftctl units | grep -F '{address}.service  node1  runs'")
+
+
+@pytest.mark.long
+def test_a_drain_before_the_first_unit_counts(three_hosts):
+    three_hosts["node1"].sh("raftctl drain; raftctl drain node2")
+    for host in three_hosts.values():
+        install(host)
+        host.run("systemctl", "enable", "--now", ELECT)
+    three_hosts["node1"].until("raftctl units | grep 'node3 *runs'")

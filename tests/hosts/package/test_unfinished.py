@@ -1,8 +1,6 @@
-"""Work that a reboot waits for, jobs that a power cut loses, and a drain before the first unit."""
+"""Unfinished work: a reboot waits for it, and a job that a power cut interrupts is repeated."""
 
 import pytest
-
-from tests.hosts.package.elected import ELECT, install
 
 JOB = "[Service]\nType=oneshot\nExecStart=/bin/sleep 1000\n"
 REBOOT = ("raftctl", "reboot", "--wait", "0")
@@ -74,11 +72,3 @@ def test_a_run_is_lost_with_its_host_and_repeated_on_another(three_hosts):
     second.until("raftctl jobs | grep 'lost: node1 has rebooted'")
     start_job(second)
     first.until("raftctl jobs | grep 'node2.*running'")
-
-
-def test_a_drain_before_the_first_unit_counts(three_hosts):
-    three_hosts["node1"].sh("raftctl drain; raftctl drain node2")
-    for host in three_hosts.values():
-        install(host)
-        host.run("systemctl", "enable", "--now", ELECT)
-    three_hosts["node1"].until("raftctl units | grep 'node3 *runs'")

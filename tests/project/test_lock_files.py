@@ -1,0 +1,39 @@
+"""The lock files pin all dependencies, and agree on their versions."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+
+from tests.project.lock_files import BENCH, BUILD, DEVELOP, PACKAGING, RUN, pins
+from tests.support.paths import REPOSITORY
+
+
+def names(requirements: list[str]) -> set[str]:
+    return {re.split(r"[<>=!~\[ ;]", requirement)[0] for requirement in requirements}
+
+
+def test_the_locks_agree_and_have_all_dependencies() -> None:
+    project = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())["project"]
+    assert names(project["dependencies"]) <= pins(RUN).keys()
+    assert names(project["optional-dependencies"]["dev"]) <= pins(DEVELOP).keys()
+    assert pins(RUN).items() <= pins(DEVELOP).items(), "developers run what users run"
+    assert pins(BUILD).items() <= pins(DEVELOP).items()
+    assert pins(BUILD).keys() == {"pip", "setuptools"}
+
+
+def test_the_tools_of_the_manual_change_no_other_version() -> None:
+    docs = pins("requirements-docs.txt")
+    for other in map(pins, (BUILD, DEVELOP, BENCH)):
+        assert docs | other == other | docs
+
+
+def test_what_only_the_bench_needs_changes_no_other_version() -> None:
+    wanted = re.findall(
+        r"^[a-z].*", (PACKAGING / "requirements-bench.in").read_text(), re.MULTILINE
+    )
+    bench, developers = pins(BENCH), pins(DEVELOP)
+    assert names(wanted) <= bench.keys()
+    assert names(wanted).isdisjoint(developers), "nobody else installs them"
+    shared = bench.keys() & developers.keys()
+    assert {name: bench[name] for name in shared} == {name: developers[name] for name in shared}
