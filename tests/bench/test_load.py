@@ -51,7 +51,7 @@ def test_a_command_line_becomes_options() -> None:
     assert parse(words.replace("=", " ").split()) == options
 
 
-def test_calls_that_end_outside_of_the_measured_time_do_not_count() -> None:
+def test_calls_that_finish_outside_the_measured_time_do_not_count() -> None:
     measurement = Measurement(Options("", warm=1000.0, duration=1000.0))
     assert measurement.more(measurement.begin) is not None
     measurement.ended(0.0, measurement.begin - 0.001)
@@ -66,12 +66,12 @@ def test_calls_that_end_outside_of_the_measured_time_do_not_count() -> None:
     assert sample.first_error == "Busy"
 
 
-def test_a_number_of_operations_takes_one_key_after_the_other() -> None:
+def test_a_fixed_number_of_operations_cycles_through_the_keys() -> None:
     measurement = Measurement(Options("", operations=5, keys=3))
     assert [measurement.more(0.0) for _ in range(6)] == [0, 1, 2, 0, 1, None]
 
 
-def test_a_number_of_operations_takes_no_longer_than_it_may() -> None:
+def test_a_fixed_number_of_operations_stops_at_the_time_limit() -> None:
     measurement = Measurement(Options("", operations=5, duration=7.0))
     assert measurement.more(measurement.begin + 6.9) == 0
     assert measurement.more(measurement.begin + 7.0) is None
@@ -87,7 +87,7 @@ def test_without_go_the_generator_is_python(
 
 
 @pytest.mark.system
-def test_the_bench_needs_no_tool_of_developers() -> None:
+def test_the_benchmarks_need_no_development_dependencies() -> None:
     blocked = "import sys; sys.modules.update(pytest=None, grpc=None, hypothesis=None)"
     imports = "import tests.bench.__main__, tests.bench.growth"
     subprocess.run([sys.executable, "-c", f"{blocked}; {imports}"], check=True)
@@ -142,7 +142,7 @@ def test_a_run_measures_every_scenario(
     assert found.left_out == []
 
 
-def test_scenarios_without_time_are_left_out_and_named(
+def test_scenarios_beyond_the_time_limit_are_skipped_and_listed(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))  # an installed Go is not run

@@ -55,7 +55,7 @@ def test_a_ratio_is_the_median_of_the_rounds_ratios() -> None:
     assert found.median("put-100", "raftd", lambda sample: sample.rate) == 200
 
 
-def test_rounds_that_only_one_of_them_had_do_not_count() -> None:
+def test_rounds_that_only_one_system_ran_do_not_count_for_a_ratio() -> None:
     found = Results(MACHINE)
     found.rows = rows("put-100", "raftd", 400, 1, 1) + rows("put-100", "etcd", 100)
     assert found.ratio("put-100", "raftd", lambda sample: sample.rate) == 4.0
@@ -83,7 +83,7 @@ def test_each_goal_has_a_scenario() -> None:
     assert {each.name for each in Plan(only=ROWS).scenarios} == set(ROWS)
 
 
-def test_the_goal_for_memory_is_judged_after_its_work() -> None:
+def test_the_goal_for_memory_is_judged_only_after_its_scenarios_have_run() -> None:
     found = Results(MACHINE)
     found.memory = [
         MemoryRow("raftd", "128 B gRPC", True, 40 << 20, 0),
@@ -130,7 +130,7 @@ def test_the_report_has_both_systems_and_their_ratio() -> None:
     assert all(len(line) <= 115 for line in lines)
 
 
-def test_the_report_says_who_used_the_processor() -> None:
+def test_the_report_shows_which_processes_used_the_cpu() -> None:
     found = Results(MACHINE, rows("put-100", "raftd", 2_000))
     lines = "\n".join(report(found))
     assert "2.00       1.00       1.00 (20%)" in lines
@@ -139,7 +139,7 @@ def test_the_report_says_who_used_the_processor() -> None:
     assert "Other processes took 0.5 cores" in "\n".join(report(found))
 
 
-def test_the_report_says_what_failed_and_what_is_missing() -> None:
+def test_the_report_lists_errors_and_missing_results() -> None:
     found = Results(MACHINE, rows("put-100", "raftd", 2_000), left_out=["etcd: not installed"])
     found.rows[0].sample.errors = 3
     lines = "\n".join(report(found))
@@ -148,7 +148,7 @@ def test_the_report_says_what_failed_and_what_is_missing() -> None:
     assert "/ etcd  " not in lines, "no columns for ratios"
 
 
-def test_results_come_back_from_their_file(tmp_path: Path, monkeypatch) -> None:
+def test_results_are_read_back_as_they_were_written(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))  # an installed Go is not asked for its version
     found = Results(describe_machine(tmp_path), rows("put-1", "raftd", 5), seconds=1.5)
     found.write(tmp_path / "new" / "results.json")

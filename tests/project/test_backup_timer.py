@@ -78,7 +78,7 @@ def test_stale_backups_never_displace_current_ones(seed, tmp_path, monkeypatch):
         assert has_failed or not [*timer.directory.glob(".*")]
 
 
-def test_with_a_real_cluster_that_loses_its_quorum(tmp_path, monkeypatch):
+def test_a_backup_without_a_quorum_is_kept_as_stale_until_the_quorum_returns(tmp_path, monkeypatch):
     with Cluster(2).start() as cluster:
         node, other = cluster["node1"], cluster["node2"]
         options = f'--socket {node.socket} --timeout 12 "$@"'

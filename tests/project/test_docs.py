@@ -152,7 +152,7 @@ def test_the_commands_exist(page: Path) -> None:
 
 
 @pytest.mark.parametrize("page", [*PAGES, *FOR_DEVELOPERS], ids=lambda page: page.name)
-def test_the_links_lead_somewhere(page: Path) -> None:
+def test_each_link_leads_to_an_existing_file_and_heading(page: Path) -> None:
     for target in re.findall(r"\]\(([^)]+)\)", page.read_text()):
         name, _, heading = target.partition("#")
         if "://" in name:
@@ -212,7 +212,7 @@ def test_the_table_of_ports_has_each_default() -> None:
     assert set(listed) == set(defaults)
 
 
-def test_the_table_of_raftds_keys_has_each_one() -> None:
+def test_the_table_of_reserved_keys_is_complete() -> None:
     listed = (REPOSITORY / "docs/store/keys.md").read_text().partition("## Reserved keys")[2]
     names = [value for name, value in vars(keys).items() if name.isupper()]
     assert names

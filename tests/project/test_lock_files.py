@@ -13,7 +13,7 @@ def names(requirements: list[str]) -> set[str]:
     return {re.split(r"[<>=!~\[ ;]", requirement)[0] for requirement in requirements}
 
 
-def test_the_locks_agree_and_have_all_dependencies() -> None:
+def test_the_lock_files_agree_and_have_all_dependencies() -> None:
     project = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())["project"]
     assert names(project["dependencies"]) <= pins(RUN).keys()
     assert names(project["optional-dependencies"]["dev"]) <= pins(DEVELOP).keys()
@@ -28,7 +28,7 @@ def test_the_tools_of_the_manual_change_no_other_version() -> None:
         assert docs | other == other | docs
 
 
-def test_what_only_the_bench_needs_changes_no_other_version() -> None:
+def test_the_dependencies_of_the_benchmarks_change_no_other_version() -> None:
     wanted = re.findall(
         r"^[a-z].*", (PACKAGING / "requirements-bench.in").read_text(), re.MULTILINE
     )

@@ -12,7 +12,7 @@ SEEDS = range(3000, 3012)
 
 
 @pytest.mark.long
-def test_a_node_with_another_state_is_found_out() -> None:
+def test_the_nodes_detect_a_diverged_state() -> None:
     """pitfalls 27, 90, 91: by the checks alone. The simulation itself compares nothing here."""
     assert any("diverged from the cluster's" in _spoiled(seed) for seed in SEEDS)
 

@@ -32,7 +32,7 @@ def test_stories(name):
 
 
 @pytest.mark.long
-def test_seeds():
+def test_seeds_with_own_keys_violate_no_property():
     happened = Counter()
     for seed in range(78, 200, 16):
         result = run_seed(seed)
@@ -44,7 +44,7 @@ def test_seeds():
 @pytest.mark.long
 @pytest.mark.parametrize("unreachable", range(3))
 @pytest.mark.parametrize("seed", range(4))
-def test_one_wrong_clock_voids_no_token(seed, unreachable):
+def test_one_wrong_clock_invalidates_no_join_token(seed, unreachable):
     """A node restarts with a date at which its key is due, and at first reaches only some voters.
     The token is used as soon as that node reaches all voters and leads."""
 
@@ -107,7 +107,7 @@ def test_no_request_without_the_secret_changes_or_shows_anything():
     _play(story)
 
 
-def test_a_certificate_is_for_one_membership_of_a_name():
+def test_a_certificate_is_valid_only_for_one_membership_of_a_name():
     async def story(stage):
         leader, follower, other = await stories_keys.nodes(stage)
         own = follower.node.peers._envelope(leader.name, RosterRequest())

@@ -12,12 +12,12 @@ pytestmark = pytest.mark.xdist_group("simulation")  # seeds without a bug are ru
 
 @pytest.mark.long
 @pytest.mark.parametrize("bug", mutations.every(), ids=lambda bug: bug.name)
-def test_it_is_caught(bug: Mutation) -> None:
+def test_the_simulation_catches_each_mutation(bug: Mutation) -> None:
     """By the seed written down for it, or within so many others."""
     caught = mutations.hunt(bug)
     assert caught is not None, f"{mutations.LIMIT} seeds do not notice: {bug.text}"
 
 
-def test_each_has_a_story_or_a_seed() -> None:
+def test_each_mutation_has_a_story_or_a_known_seed() -> None:
     """`python -m tests.simulation --mutations --afresh` finds seeds."""
     assert {bug.name for bug in mutations.every() if not bug.story} == set(mutations.known_seeds())

@@ -25,7 +25,7 @@ BATCHES = 18
 @pytest.mark.parametrize(
     "batch", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, BATCHES))]
 )
-def test_seeds(batch: int) -> None:
+def test_random_faults_violate_no_property(batch: int) -> None:
     """Everything that may happen to a cluster, and what must hold at every step (see checker.py).
 
     Pitfalls 1, 2, 3, 4, 5, 6, 7, 23, 25, 26, 27, 31, 38, 40, 43, 44, 48, 49, 50, 51, 52, 54, 64,
@@ -66,7 +66,7 @@ def test_every_kind_of_fault_has_happened() -> None:
 
 
 @pytest.mark.system
-def test_the_same_seed_is_the_same_run() -> None:
+def test_the_same_seed_produces_the_same_run() -> None:
     """Also in another interpreter, with another order of sets."""
     seeds = (1001, 1002, 1003)
     here = [run_seed(seed).digest for seed in seeds]
@@ -87,7 +87,7 @@ def test_the_same_seed_is_the_same_run() -> None:
     assert there.stdout.split() == here
 
 
-def test_a_failure_tells_its_seed_and_its_story(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_failure_prints_its_seed_and_its_trace(capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["0", "--mutation", "majority-off-by-one", "--last", "20"]) == 1
     story = capsys.readouterr().out
     violated = re.search("VIOLATION of (.+?):", story)
@@ -98,7 +98,7 @@ def test_a_failure_tells_its_seed_and_its_story(capsys: pytest.CaptureFixture[st
 
 
 @pytest.mark.long
-def test_a_mutation_leaves_nothing_behind() -> None:
+def test_a_reverted_mutation_does_not_affect_later_runs() -> None:
     clean = World(plan(3)).run().digest
     for bug in mutations.every():
         with mutations.applied(bug):

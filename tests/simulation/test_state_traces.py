@@ -98,7 +98,7 @@ CHANGES = {
 
 
 @pytest.mark.parametrize("what", CHANGES)
-def test_a_changed_number_is_refused(what: str) -> None:
+def test_a_trace_with_a_changed_number_is_refused(what: str) -> None:
     pattern, by = CHANGES[what]
     lines = list(traced(EVENTFUL))
     number = next(n for n, line in enumerate(lines) if n > 30 and re.search(pattern, line))
@@ -112,7 +112,7 @@ def test_a_changed_number_is_refused(what: str) -> None:
 @pytest.mark.parametrize(
     "name", ["BecomeCandidate", "BecomeLeader", "Ready", "ReceiveRequestVoteResponse", "Commit"]
 )
-def test_a_missing_event_is_noticed(name: str) -> None:
+def test_a_trace_with_a_missing_event_is_refused(name: str) -> None:
     """Not each one: some change nothing that later events build on."""
     lines = list(traced(EVENTFUL))
     events = [n for n, line in enumerate(lines) if n > 33 and b'"%s"' % name.encode() in line]

@@ -199,7 +199,7 @@ def test_initial_values_are_respected() -> None:
     assert check([op("0-1", "get", None)], {"k": "a"})
 
 
-def test_smallest_prefix_and_culprit_are_named() -> None:
+def test_a_violation_identifies_the_shortest_prefix_and_the_culprit() -> None:
     stale = op("40-50", "get", "a")
     operations = [
         op("0-1", "put", "a"),
@@ -308,7 +308,7 @@ def tiny_histories(draw: st.DrawFn) -> list[Operation]:
 @settings(max_examples=1000, deadline=None)
 @given(tiny_histories())
 @pytest.mark.long
-def test_agrees_with_brute_force(operations: list[Operation]) -> None:
+def test_the_checker_agrees_with_brute_force(operations: list[Operation]) -> None:
     assert (check(operations) is None) == brute_force(operations)
 
 
@@ -375,7 +375,9 @@ def test_histories_of_a_simulated_register_are_accepted(seed: int, clients: int)
 @pytest.mark.long
 @settings(max_examples=300, deadline=None)
 @given(st.integers(0, 2**32), st.data())
-def test_swapped_values_are_judged_like_brute_force_does(seed: int, data: st.DataObject) -> None:
+def test_the_checker_agrees_with_brute_force_on_swapped_reads(
+    seed: int, data: st.DataObject
+) -> None:
     operations = simulate(seed, clients=3, operations=7, keys=1)
     reads = [number for number, each in enumerate(operations) if each.operation == "get"]
     if len(reads) >= 2:
@@ -404,7 +406,7 @@ def test_stale_read_in_a_long_history_is_found(seed: int) -> None:
     assert illegal.culprit == stale
 
 
-def test_long_history_of_many_clients() -> None:
+def test_a_long_history_of_many_clients_is_accepted() -> None:
     operations = simulate(1, clients=20, operations=10_000, keys=4)
     assert check(operations) is None
 

@@ -28,7 +28,7 @@ def alone() -> Cluster:
 
 
 @pytest.mark.smoke
-def test_a_node_that_is_alone_opens_no_port() -> None:
+def test_a_single_node_opens_no_port() -> None:
     with alone().start() as cluster:
         cluster.wait_until_writable(cluster["node1"], "a", "1")
         assert tcp_ports(cluster["node1"].pid) == set()
@@ -45,7 +45,7 @@ def test_a_port_for_plaintext_stays_closed_until_that_is_allowed() -> None:
         assert "before `raftctl members add`, use tls+tcp://, or set allow" in node.log
 
 
-def test_two_hosts_with_the_file_of_the_package_are_two_clusters() -> None:
+def test_two_hosts_with_the_shipped_configuration_form_separate_clusters() -> None:
     with alone().start() as one, alone().start() as other:
         assert (
             one["node1"].wait_until_up()["cluster_id"]

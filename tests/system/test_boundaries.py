@@ -126,7 +126,7 @@ def call(node, method, parameters):
 
 
 @pytest.mark.parametrize("seed", [None, 1])
-def test_no_call_ends_the_node(seed):
+def test_no_boundary_value_crashes_the_node(seed):
     dice = random.Random(seed or 0)
     with Cluster(1, log="info").start() as cluster:
         node = cluster["node1"]

@@ -35,7 +35,7 @@ def test_jumps_of_wall_clocks_change_nothing() -> None:
     assert_linearizable(recorder.operations())
 
 
-def test_clock_of_the_daemon_does_jump() -> None:
+def test_libfaketime_changes_the_wall_clock_of_the_node() -> None:
     """libfaketime works: an entry after a jump has the new time."""
     library = require_library()
     with Cluster(1) as cluster:

@@ -116,7 +116,7 @@ def test_reads_resume_after_a_kill_without_any_write() -> None:
             assert read_back(node, ["a"], Recorder()) == {"a": "1"}
 
 
-def test_paused_leader_answers_no_stale_read() -> None:
+def test_a_frozen_leader_serves_no_stale_read_when_it_resumes() -> None:
     """pitfall 80, 83: it still thinks that it leads, and must ask the others before it answers."""
     recorder = Recorder()
     with Cluster(3).start() as cluster:
@@ -137,7 +137,7 @@ def test_paused_leader_answers_no_stale_read() -> None:
     assert_linearizable(recorder.operations())
 
 
-def test_read_that_waited_in_a_paused_leader_is_not_stale() -> None:
+def test_a_read_that_waited_in_a_frozen_leader_is_not_stale() -> None:
     """pitfall 80, 81, 83: the read is in its socket before it notices that time has passed."""
     with Cluster(3).start() as cluster, contextlib.ExitStack() as connections:
         old = cluster.wait_for_leader()
@@ -160,7 +160,7 @@ def test_read_that_waited_in_a_paused_leader_is_not_stale() -> None:
                 assert value == "new"
 
 
-def test_the_others_continue_while_a_follower_is_paused() -> None:
+def test_the_others_continue_while_a_follower_is_frozen() -> None:
     """The follower is reported as unreachable, and follows the leader again when it resumes."""
     with Cluster(3).start() as cluster:
         leader = cluster.wait_for_leader()
@@ -178,7 +178,7 @@ def test_the_others_continue_while_a_follower_is_paused() -> None:
         assert_same_state(cluster)
 
 
-def test_restart_of_all_after_kill_of_all() -> None:
+def test_killing_all_nodes_under_load_loses_nothing() -> None:
     recorder = Recorder()
     with Cluster(3).start() as cluster:
         with Load(list(cluster), recorder=recorder) as load:
@@ -217,7 +217,7 @@ def test_staggered_restarts_never_lower_a_term() -> None:
                 assert read_back(node, list(expected), Recorder()) == expected
 
 
-def test_calls_without_quorum_end_with_a_clear_error() -> None:
+def test_calls_without_a_quorum_fail_with_a_clear_error() -> None:
     """pitfall 87: the call fails instead of hanging. Status works, and nothing was changed."""
     with Cluster(3).start() as cluster:
         leader = cluster.wait_for_leader()

@@ -14,7 +14,7 @@ from tests.system.tracing import Trace, require_strace
 WRITES = "pwrite64,pwritev,pwritev2,fdatasync"
 
 
-def test_torn_tail_is_cut_and_fetched_again() -> None:
+def test_an_incomplete_last_write_is_removed_and_fetched_again() -> None:
     """pitfall 69, 72: a follower is killed before its fdatasync, and half of its write is
     missing."""
     require_strace()
@@ -33,7 +33,7 @@ def test_torn_tail_is_cut_and_fetched_again() -> None:
         assert read_back(follower, ["key"], Recorder()) == {"key": "x" * 2000}
 
 
-def test_loss_of_what_was_applied_is_refused() -> None:
+def test_a_node_refuses_to_start_if_its_log_has_lost_an_applied_entry() -> None:
     """pitfall 70: the same gap in an entry that was acknowledged and applied is not a torn
     write."""
     with Cluster(3, **STEADY).start() as cluster:
@@ -58,7 +58,7 @@ def test_loss_of_what_was_applied_is_refused() -> None:
         cluster.wait_until_converged()
 
 
-def test_damage_in_the_log_is_refused_and_nothing_changed() -> None:
+def test_a_node_refuses_to_start_with_a_corrupt_log_and_leaves_it_unchanged() -> None:
     """pitfall 70: status 65, with file, offset, indexes and what to do. The old file still
     works."""
     with Cluster(3).start() as cluster:
@@ -86,7 +86,7 @@ def test_damage_in_the_log_is_refused_and_nothing_changed() -> None:
         cluster.wait_until_converged()
 
 
-def test_damaged_term_and_vote_are_refused() -> None:
+def test_a_node_refuses_to_start_with_a_corrupt_term_and_vote() -> None:
     """pitfall 1, 70: the node must never start with term 0 and no vote."""
     with Cluster(1).start() as cluster:
         node = cluster["node1"]
@@ -101,7 +101,7 @@ def test_damaged_term_and_vote_are_refused() -> None:
         cluster.start()
 
 
-def test_a_deleted_state_is_made_again_from_the_log() -> None:
+def test_a_deleted_state_is_rebuilt_from_the_log() -> None:
     """pitfall 53, 61: the database can be deleted, because the log contains everything in it."""
     with Cluster(1).start() as cluster:
         node = cluster["node1"]

@@ -32,7 +32,7 @@ def filled(cluster: Cluster, count: int = 30) -> dict[str, str]:
     return written
 
 
-def test_one_survivor_becomes_a_cluster_and_the_dead_stay_out() -> None:
+def test_one_survivor_becomes_a_cluster_that_refuses_the_former_members() -> None:
     with Cluster(3).start() as cluster:
         written = filled(cluster)
         cluster.kill_all()
@@ -116,7 +116,7 @@ def problem(asked: Node, about: Node) -> str:
     return next(str(each.get("problem")) for each in members if each["name"] == about.name)
 
 
-def test_a_damaged_last_disk_is_repaired_and_then_recovered() -> None:
+def test_a_corrupt_last_disk_is_repaired_and_then_recovered() -> None:
     """pitfall 70: a log that a repair has shortened never returns as a member."""
     with Cluster(3).start() as cluster:
         written = filled(cluster)

@@ -22,7 +22,7 @@ SP_LENGTH_AND_ID = 8 + 4
 """The bytes before the message in a request or reply over TCP (SP protocol mapping)."""
 
 
-def test_write_is_answered_after_its_sync() -> None:
+def test_a_write_is_acknowledged_after_its_sync() -> None:
     """pitfall 2, 38, 64: fdatasync for the entry returns before the answer is sent."""
     require_strace()
     with Cluster(1).start() as cluster:
@@ -86,7 +86,7 @@ def test_vote_is_durable_before_it_is_given() -> None:
             assert synced < call.begun, f"{vote} left before it was durable"
 
 
-def test_failed_sync_ends_the_process_and_is_never_repeated() -> None:
+def test_a_node_exits_after_a_failed_sync_and_never_retries_it() -> None:
     """pitfall 65, 34: EIO happens once, and the next fdatasync would succeed."""
     require_strace()
     with Cluster(3, **STEADY).start() as cluster:
@@ -113,7 +113,7 @@ def test_failed_sync_ends_the_process_and_is_never_repeated() -> None:
             assert read_back(node, ["before"], Recorder()) == {"before": "1"}
 
 
-def test_failed_write_ends_the_process() -> None:
+def test_a_node_exits_after_a_failed_write() -> None:
     """pitfall 65: this is also true for a write, and on a follower. The other nodes continue."""
     require_strace()
     with Cluster(3).start() as cluster:
@@ -128,7 +128,7 @@ def test_failed_write_ends_the_process() -> None:
         assert read_back(follower, ["a"], Recorder()) == {"a": "2"}
 
 
-def test_interrupted_write_is_done_again() -> None:
+def test_an_interrupted_write_is_retried() -> None:
     """pitfall 75: EINTR is not an error."""
     require_strace()
     with Cluster(3).start() as cluster:

@@ -53,7 +53,7 @@ class Term:
             )
 
 
-def test_transfer_restart_kill_and_freeze():
+def test_explain_identifies_a_transfer_a_restart_a_kill_and_a_freeze():
     with Cluster(3, **STEADY).start() as cluster:
         first = Term(cluster)
         raftctl(first.leader, "leader", "transfer")
@@ -83,7 +83,7 @@ def test_transfer_restart_kill_and_freeze():
         first.ended_by("transfer")
 
 
-def test_partitions():
+def test_explain_identifies_two_way_and_one_way_partitions():
     with partitionable_cluster(**STEADY) as (cluster, network):
         for both_ways in (True, False):
             term = Term(cluster)
@@ -100,7 +100,7 @@ def test_partitions():
             term.ended_by("partition")
 
 
-def test_slow_full_and_failing_disk():
+def test_explain_identifies_a_slow_a_full_and_a_failing_disk():
     require_strace()
     with Cluster(3, limits=LIMITS, **STEADY) as cluster:
         for node in cluster:

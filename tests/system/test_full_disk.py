@@ -29,7 +29,7 @@ def small_cluster(kind: str) -> Generator[Cluster, None, None]:
 
 
 @pytest.mark.parametrize("kind", ["tmpfs", "ext4"])
-def test_leader_without_space_gives_up_and_comes_back(kind: str) -> None:
+def test_a_leader_with_a_full_disk_steps_down_and_recovers_when_space_is_freed(kind: str) -> None:
     """pitfall 66, 67, 37: under load. Nothing acknowledged is lost, and the log has no gap."""
     recorder = Recorder()
     with small_cluster(kind) as cluster:
@@ -84,7 +84,7 @@ def _has_disk_finding(node: Node) -> bool:
     return not codes.isdisjoint({"disk-low", "disk-full"})
 
 
-def test_start_on_a_full_disk() -> None:
+def test_a_follower_that_starts_on_a_full_disk_reports_it_and_recovers() -> None:
     """pitfall 67: it either starts or ends, and reports the problem. With space, it works."""
     with small_cluster("tmpfs") as cluster:
         leader = cluster.wait_for_leader()

@@ -49,7 +49,7 @@ def interrupt_at(step, patch):
 
 
 @pytest.mark.parametrize("reboots", [False, True])
-def test_it_resumes_after_an_interruption_at_any_step(systemd, monkeypatch, reboots):
+def test_init_resumes_after_an_interruption_at_any_step(systemd, monkeypatch, reboots):
     del systemd.site.members[2]  # a third member would only repeat the steps for the second
     systemd.single()
     with monkeypatch.context() as patch:
@@ -67,7 +67,7 @@ def test_it_resumes_after_an_interruption_at_any_step(systemd, monkeypatch, rebo
         finish(systemd)
 
 
-def test_it_resumes_if_the_node_is_killed_while_it_generates_its_key(systemd):
+def test_init_resumes_if_the_node_is_killed_while_it_generates_its_key(systemd):
     host = systemd.single()
     host.ctl("members", "set-address", "node1", f"tls+tcp://{host.place}")
     with host.client() as client:
@@ -76,7 +76,7 @@ def test_it_resumes_if_the_node_is_killed_while_it_generates_its_key(systemd):
     finish(systemd)
 
 
-def test_a_stopped_node_whose_file_was_prepared_for_the_cluster(systemd):
+def test_init_grows_a_stopped_node_and_keeps_its_listen_setting(systemd):
     host = systemd.single()
     host.stop()
     listen = f'listen = "tls+tcp://{host.place}"\n'
@@ -95,7 +95,7 @@ def test_mistakes_change_nothing(systemd):
     assert host.keyring.roster is None
 
 
-def test_it_does_not_begin_on_a_node_with_an_address(systemd):
+def test_init_refuses_a_node_that_already_has_an_address(systemd):
     host = systemd.single()
     url = f"tcp://{host.place}"
     host.ctl("members", "set-address", "node1", url)
@@ -107,7 +107,7 @@ def test_it_does_not_begin_on_a_node_with_an_address(systemd):
     assert (members_of(host), host.keyring.roster) == ({"node1": url}, None)
 
 
-def test_repeating_it_does_not_change_a_cluster(systemd):
+def test_repeating_init_does_not_change_a_cluster(systemd):
     host = systemd.single()
     finish(systemd)
     host.ctl("members", "remove", "node3")
@@ -126,7 +126,7 @@ def test_without_systemd_the_administrator_restarts_the_node(systemd, monkeypatc
     assert list(systemd.site.init()) == ["node2", "node3"]
 
 
-def test_another_name_for_the_first_node(systemd):
+def test_init_refuses_another_name_for_the_first_node_with_advice_that_works(systemd):
     host = systemd.single()
     members = f"alpha={host.place}", "node1=127.0.0.1:1"
     systemd.is_broken = True
@@ -141,7 +141,7 @@ def test_another_name_for_the_first_node(systemd):
     assert members_of(host)["node1"] == f"tls+tcp://{host.place}"
 
 
-def test_members_add_prints_the_command(systemd):
+def test_members_add_on_a_single_node_prints_the_init_command(systemd):
     host = systemd.single()
     for words, status, expected in (
         ("node2 127.0.0.2", 2, "`raftd init --tokens node1=127.0.0.1 node2=127.0.0.2`"),

@@ -30,7 +30,7 @@ FILES = 512
 SOME_MORE = 48 << 20
 
 
-def test_hostile_bytes_on_the_peer_port() -> None:
+def test_a_node_survives_hostile_bytes_on_the_peer_port() -> None:
     """pitfall 13, 74, 77: the daemon keeps running, needs little memory, and answers."""
     dice = random.Random(11)
     with Cluster(3, **STEADY).start() as cluster, undisturbed(cluster) as leader:
@@ -47,7 +47,7 @@ def test_hostile_bytes_on_the_peer_port() -> None:
 
 @needs_openssl
 @pytest.mark.parametrize("scheme", ["tcp", "tls+tcp"])
-def test_more_strangers_than_a_member_may_have_files(scheme: str) -> None:
+def test_a_node_survives_more_idle_connections_than_it_may_open_files(scheme: str) -> None:
     """pitfall 74: the strangers send nothing, half a handshake, or only a handshake. The member
     keeps working, can open files for its log, and others can connect to it."""
     addresses = {f"node{n}": f"{scheme}://127.0.0.1:{free_port()}" for n in (1, 2, 3)}
@@ -78,7 +78,7 @@ def test_more_strangers_than_a_member_may_have_files(scheme: str) -> None:
                         pass
 
 
-def test_hostile_bytes_on_the_unix_socket() -> None:
+def test_a_node_survives_hostile_bytes_on_the_unix_socket() -> None:
     """pitfall 77: also from many clients at once, incomplete, and by clients that never read."""
     dice = random.Random(12)
     with Cluster(1).start() as cluster:
@@ -101,7 +101,7 @@ def test_hostile_bytes_on_the_unix_socket() -> None:
             _still_well(cluster, node)
 
 
-def test_calls_that_never_end_take_no_more_memory_than_they_may() -> None:
+def test_incomplete_calls_stay_within_the_memory_limit() -> None:
     """The memory is freed afterwards, and returned to the system."""
     part = b"x" * (3 << 20)
     with Cluster(1).start() as cluster:

@@ -9,7 +9,7 @@ from tests.support.history import Recorder
 from tests.support.waiting import wait_until
 
 
-def test_wiped_node_under_its_old_name_is_refused_and_said_so_on_both_sides() -> None:
+def test_a_wiped_node_under_its_old_name_is_refused_and_both_sides_report_it() -> None:
     """pitfall 7, 9: also without traffic. It neither votes nor acknowledges. With its old disk, it
     works again."""
     with Cluster(3).start() as cluster:
@@ -87,7 +87,7 @@ def test_two_clusters_on_swapped_addresses_refuse_each_other() -> None:
             assert read_back(cluster["node3"], ["colour"], Recorder()) == {"colour": colour}
 
 
-def test_second_daemon_on_a_data_directory_says_who_has_it() -> None:
+def test_a_second_daemon_on_a_data_directory_exits_and_reports_the_first() -> None:
     """pitfall 76: exit status 75, with the process id of the first daemon, which continues."""
     with Cluster(1).start() as cluster:
         first = cluster["node1"]
@@ -124,7 +124,7 @@ def test_data_directory_of_another_node_is_refused() -> None:
         assert follower.name in follower.log_of_this_life
 
 
-def test_address_in_use_is_said() -> None:
+def test_a_node_whose_address_is_in_use_exits_and_reports_the_address() -> None:
     with Cluster(1).start() as cluster:
         first = cluster["node1"]
         second = Node(cluster.directory / "second", first.settings)

@@ -18,7 +18,7 @@ def ask(node: Node, job: str) -> subprocess.Popen[bytes]:
     return subprocess.Popen(command, cwd=REPOSITORY, stderr=subprocess.DEVNULL)
 
 
-def test_of_all_that_ask_at_once_one_runs_the_job() -> None:
+def test_exactly_one_of_several_concurrent_callers_runs_the_job() -> None:
     with Cluster(3).start() as cluster:
         cluster.wait_for_leader()
         for job in ("backup", "report", "index"):

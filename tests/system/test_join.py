@@ -102,7 +102,7 @@ def test_init_changes_nothing_on_the_wrong_host_or_over_another_cluster(site):
     assert not one.data.exists()
 
 
-def test_renewal_removal_and_a_lost_key(site):
+def test_a_member_can_rejoin_after_a_key_renewal_its_removal_and_a_lost_key(site):
     one, two, three = site.three
     site.form(one, site.init())
     one.ctl("kv", "put", "a", "1")

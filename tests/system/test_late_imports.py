@@ -32,7 +32,7 @@ main.main(["replica", "shop"])
 """
 
 
-def test_errors_of_a_node_and_of_a_replica_daemon(tmp_path):
+def test_error_paths_of_a_node_and_of_a_replica_daemon_import_nothing(tmp_path):
     with Cluster(1) as cluster:
         (node,) = cluster.start()
         for socket in (node.socket, tmp_path / "none"):

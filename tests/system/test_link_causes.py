@@ -43,7 +43,7 @@ def until_links_work(node):
 
 
 @pytest.mark.parametrize("scheme", ["tcp", "tls+tcp"])
-def test_a_member_that_calls_from_another_address(scheme):
+def test_a_member_that_connects_from_another_address_is_reported(scheme):
     with Cluster(3, **STEADY) as cluster:
         if scheme == "tcp":
             cluster.start()
@@ -60,7 +60,7 @@ def test_a_member_that_calls_from_another_address(scheme):
 
 
 @needs_namespaces
-def test_a_name_that_does_not_resolve():
+def test_a_name_that_does_not_resolve_is_reported():
     with own_loopback() as wrapper, Cluster(3, **STEADY) as cluster:
         for node in cluster:
             node.wrapper = wrapper  # no name server can be reached from there
@@ -73,7 +73,7 @@ def test_a_name_that_does_not_resolve():
 
 @needs_namespaces
 @pytest.mark.skipif(not shutil.which("nft"), reason="needs nft")
-def test_a_link_that_loses_large_messages():
+def test_a_link_that_loses_large_messages_is_reported():
     with own_loopback() as wrapper, Cluster(3, **STEADY) as cluster:
         for node in cluster:
             node.wrapper = wrapper
@@ -89,7 +89,7 @@ def test_a_link_that_loses_large_messages():
         until_links_work(first)
 
 
-def test_a_message_that_is_too_large():
+def test_a_message_that_is_too_large_for_a_member_is_reported():
     with Cluster(3, **STEADY, limits={"entry_bytes": "8MiB"}) as cluster:
         first, second, third = cluster
         third.settings["limits"] = {}
@@ -112,7 +112,7 @@ def test_a_new_host_gets_all_settings_that_must_be_equal():
         assert "limits-mixed" not in str(first.wait_until_up()["findings"])
 
 
-def test_a_leader_with_a_wrong_clock_voids_no_token():
+def test_a_leader_with_a_wrong_clock_invalidates_no_join_token():
     """It also takes its key for old, and a new key would not be the one that the token names."""
     with Cluster(3, **STEADY) as cluster:
         site.form(CURRENT, cluster)

@@ -88,7 +88,7 @@ def test_the_command_has_a_token_and_its_status_is_passed_on(hosts: list[Node]) 
     assert result(raftctl(hosts[0], "lock", "a/b", "--", "/none"))[0] == ExitCode.NO_COMMAND
 
 
-def test_several_can_have_a_lock_at_a_time(hosts: list[Node]) -> None:
+def test_a_lock_with_max_admits_several_holders_that_agree_on_the_number(hosts: list[Node]) -> None:
     one, two, three = hosts
     lock = ("lock", "max", "--wait", "0")
     first = raftctl(one, *lock, "--max", "2", "--", "sh", "-c", "echo ready; exec sleep 600")
@@ -118,7 +118,7 @@ def test_a_killed_raftctl_takes_its_command_with_it(hosts: list[Node], tmp_path:
             assert shifts(log) == ["one", "two"]
 
 
-def test_a_lock_is_held_until_the_last_process_that_inherited_it_has_ended(
+def test_a_lock_is_held_until_the_last_process_that_inherited_it_has_exited(
     hosts: list[Node], tmp_path: Path
 ) -> None:
     pid = tmp_path / "pid"
@@ -137,7 +137,7 @@ def test_a_lock_is_held_until_the_last_process_that_inherited_it_has_ended(
     assert result(second)[:2] == (0, "mine\n")
 
 
-def test_raftctl_waits_for_what_its_command_has_left_behind(
+def test_raftctl_waits_for_the_background_processes_of_its_command(
     hosts: list[Node], tmp_path: Path
 ) -> None:
     end = tmp_path / "end"
@@ -153,7 +153,7 @@ def test_raftctl_waits_for_what_its_command_has_left_behind(
     assert (code, out) == (3, "late\n")
 
 
-def test_what_a_command_has_left_behind_keeps_the_lock_if_nobody_waits_for_it(
+def test_a_background_process_keeps_the_lock_after_raftctl_is_interrupted(
     hosts: list[Node],
 ) -> None:
     script = "sleep 600 >/dev/null 2>&1 & echo $!"
@@ -175,7 +175,7 @@ def test_what_a_command_has_left_behind_keeps_the_lock_if_nobody_waits_for_it(
 
 
 @pytest.mark.parametrize("how", ["freeze", "kill"])
-def test_the_command_has_ended_before_another_host_gets_the_lock(
+def test_the_command_has_stopped_before_another_host_gets_the_lock(
     hosts: list[Node], tmp_path: Path, how: str
 ) -> None:
     log = tmp_path / "log"
@@ -195,7 +195,7 @@ def test_the_command_has_ended_before_another_host_gets_the_lock(
             one.resume()
 
 
-def test_a_host_that_is_cut_off_stops_its_command_first(tmp_path: Path) -> None:
+def test_a_partitioned_host_stops_its_command_before_another_gets_the_lock(tmp_path: Path) -> None:
     log = tmp_path / "log"
     with partitionable_cluster() as (cluster, network):
         one, two = cluster.others(cluster.wait_for_leader())
@@ -245,7 +245,7 @@ def json_of(node: Node) -> list[dict[str, object]]:
     return [json.loads(line) for line in out.splitlines()]
 
 
-def test_a_broken_lock_stops_its_holder(hosts: list[Node], tmp_path: Path) -> None:
+def test_breaking_a_lock_stops_its_holder(hosts: list[Node], tmp_path: Path) -> None:
     log = tmp_path / "log"
     one, two, _ = hosts
     with worker(one, log, "one") as first:

@@ -72,7 +72,7 @@ def test_the_leader_is_removed_again_and_again_under_load() -> None:
         finish(cluster, recorder)
 
 
-def test_members_change_while_one_is_cut_off() -> None:
+def test_a_member_that_was_frozen_during_its_removal_learns_of_it() -> None:
     """pitfalls 18, 44 and 49: node3 is paused while two others are added and it is removed. When it
     continues, it learns that."""
     with Cluster(3).start() as cluster:
@@ -94,7 +94,7 @@ def test_members_change_while_one_is_cut_off() -> None:
         cluster.wait_until_converged()
 
 
-def test_a_leader_that_is_cut_off_is_removed_by_the_others() -> None:
+def test_a_partitioned_leader_is_removed_by_the_others() -> None:
     """pitfalls 18, 47 and 48: the old leader continues for a moment, but cannot commit anything. It
     is removed meanwhile. When the network works again, it learns that."""
     recorder = Recorder()
@@ -223,7 +223,7 @@ def _can_lead(cluster: Cluster, node: Node) -> bool:
     return cluster.wait_for_leader() is node
 
 
-def test_a_learner_gets_everything_and_counts_for_nothing() -> None:
+def test_a_learner_receives_all_data_and_stays_a_learner_until_it_is_promoted() -> None:
     """pitfall 45: it stays a learner when all nodes are restarted."""
     with Cluster(3).start() as cluster:
         report = change(cluster, "add", "node4", address=_address(), learner=True)

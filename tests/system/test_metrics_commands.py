@@ -42,7 +42,7 @@ def test_the_command_prints_what_the_port_serves(tmp_path):
 
 
 @pytest.mark.smoke
-def test_nothing_else_loads_the_libraries():
+def test_the_libraries_for_metrics_and_top_are_not_loaded_on_import():
     code = "import sys, raftd.daemon.daemon, raftctl.commands.monitoring.top; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True, cwd=REPOSITORY)
     assert not {"rich", "prometheus_client", "h11"} & set(loaded.split())
@@ -76,7 +76,7 @@ def terminal(socket):
 
 
 @pytest.mark.skipif(not shutil.which("tmux"), reason="needs tmux")
-def test_top_in_a_terminal():
+def test_top_updates_its_display_and_restores_the_terminal():
     with Cluster(1) as cluster, terminal(cluster.directory / "tmux") as tmux:
         (node,) = cluster.start()
         top = f"{sys.executable} -m raftctl --socket {node.socket} top --interval 0.5"

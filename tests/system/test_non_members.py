@@ -35,7 +35,7 @@ def assert_refused(node: Node, name: str, credentials: Credentials | None = None
     assert after["term"] < 100, "the requests have term 100"
 
 
-def test_a_single_node_refuses_everybody() -> None:
+def test_a_single_node_refuses_every_request_of_a_non_member() -> None:
     with Cluster(1).start() as cluster:
         assert_refused(cluster["node1"], "x")
         cluster.wait_until_writable(cluster["node1"])

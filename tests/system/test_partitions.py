@@ -18,7 +18,7 @@ from tests.system.partitions import NAMES, partitionable_cluster
 KEYS = [f"key{number}" for number in range(4)]
 
 
-def test_leader_alone_neither_reads_nor_writes_and_converges_after_healing() -> None:
+def test_an_isolated_leader_neither_reads_nor_writes_and_converges_after_healing() -> None:
     """pitfall 18, 48, 80: the majority continues. The old leader must ask others, and cannot."""
     recorder = Recorder()
     with partitionable_cluster() as (cluster, network):
@@ -68,7 +68,7 @@ def test_isolated_follower_keeps_its_term_and_comes_back() -> None:
         cluster.wait_until_converged()
 
 
-def test_every_one_way_cut_leaves_a_majority_that_works() -> None:
+def test_every_one_way_partition_leaves_a_majority_that_works() -> None:
     """pitfall 14, 22, 23: for all six directions. The node with all its links works."""
     recorder = Recorder()
     with partitionable_cluster() as (cluster, network):
@@ -89,7 +89,7 @@ def test_every_one_way_cut_leaves_a_majority_that_works() -> None:
     assert_linearizable(recorder.operations())
 
 
-def test_writes_continue_during_a_cut_between_two_followers() -> None:
+def test_writes_continue_during_a_partition_between_two_followers() -> None:
     """pitfall 23: both still hear the leader."""
     with partitionable_cluster() as (cluster, network):
         leader = cluster.wait_for_leader()
@@ -103,7 +103,7 @@ def test_writes_continue_during_a_cut_between_two_followers() -> None:
         cluster.wait_until_converged()
 
 
-def test_a_write_is_answered_although_its_node_catches_up_by_a_snapshot() -> None:
+def test_a_write_is_acknowledged_although_its_node_catches_up_by_a_snapshot() -> None:
     """The entry waits in the sockets of paused followers, and then their leader is cut off."""
     limits = {
         "segment_bytes": 2 << 20,

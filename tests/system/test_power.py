@@ -20,7 +20,7 @@ def test_nothing_acknowledged_is_lost_when_all_lose_power_or_their_disks() -> No
     lose_power(1)
 
 
-def test_a_file_system_that_fails_takes_no_write_back() -> None:
+def test_no_write_is_lost_when_a_file_system_fails_with_a_partly_written_state() -> None:
     """The machine keeps running, and the kernel has written only one page of the state: the one
     with the last applied index. pitfall 65, 91"""
     with Cluster(1) as cluster:

@@ -27,7 +27,7 @@ def gets_in(node: Node, credentials: Credentials) -> bool:
         return True
 
 
-def test_nobody_gets_in_with_the_certificate_of_a_removed_member() -> None:
+def test_all_nodes_reject_a_revoked_certificate_before_and_after_a_restart() -> None:
     with Cluster(3, addresses=encrypted()) as cluster:
         place = issue(cluster)
         cluster.start()

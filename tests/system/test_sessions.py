@@ -61,7 +61,7 @@ def test_a_session_survives_restarts_of_its_daemon_and_ends_with_its_program() -
             assert client.get("mine") is None
 
 
-def test_a_program_on_a_host_that_is_cut_off_knows_it_before_others_get_its_keys() -> None:
+def test_a_partitioned_program_loses_its_session_before_its_keys_are_deleted() -> None:
     with partitionable_cluster() as (cluster, network):
         leader = cluster.wait_for_leader()
         node = cluster.others(leader)[0]

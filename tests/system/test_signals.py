@@ -13,7 +13,7 @@ from tests.support.waiting import wait_until
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_leader_hands_over_before_it_stops(number: signal.Signals) -> None:
+def test_a_leader_transfers_leadership_before_it_exits(number: signal.Signals) -> None:
     """pitfall 92, 93: the next term begins because the leader asked for it, under load."""
     recorder = Recorder()
     with Cluster(3, **STEADY).start() as cluster:
@@ -32,7 +32,7 @@ def test_leader_hands_over_before_it_stops(number: signal.Signals) -> None:
     assert_linearizable(recorder.operations())
 
 
-def test_sigterm_ends_followers_candidates_and_single_nodes() -> None:
+def test_followers_candidates_and_single_nodes_exit_on_sigterm() -> None:
     """pitfall 58, 97: the status is 0 in every role. The test above covers the leader."""
     with Cluster(3).start() as cluster:
         leader = cluster.wait_for_leader()
@@ -52,7 +52,7 @@ def test_sigterm_ends_followers_candidates_and_single_nodes() -> None:
         single["node1"].stop()
 
 
-def test_sigterm_right_after_the_start_ends_it() -> None:
+def test_a_node_exits_on_sigterm_right_after_its_start() -> None:
     """pitfall 97: its peers are away, and the first election has not even begun."""
     with Cluster(3) as cluster:
         node = cluster["node1"]
@@ -63,7 +63,7 @@ def test_sigterm_right_after_the_start_ends_it() -> None:
 
 
 @pytest.mark.smoke
-def test_sighup_reads_levels_again() -> None:
+def test_sighup_reloads_the_log_levels() -> None:
     with Cluster(1, log="warning").start() as cluster:
         node = cluster["node1"]
         assert "debug" not in node.log_of_this_life.lower()

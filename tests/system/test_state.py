@@ -27,7 +27,7 @@ def problem(node: Node) -> str:
     return (own[0].get("problem") or "") if own else ""
 
 
-def test_a_node_whose_state_differs_reports_it_and_can_be_reseeded() -> None:
+def test_a_diverged_node_reports_it_and_can_be_reseeded() -> None:
     """pitfall 91"""
     with Cluster(3, check_interval_ms=200, **STEADY).start() as cluster:
         leader = cluster.wait_for_leader()
@@ -86,7 +86,7 @@ def test_a_saved_snapshot_can_be_inspected_and_opened_with_sqlite(tmp_path: Path
         assert "is not available" in raftctl(leader, "state", "--at", index + 999, status=5)
 
 
-def test_a_node_that_is_far_behind_comes_back() -> None:
+def test_a_node_that_is_far_behind_catches_up_by_a_snapshot() -> None:
     """pitfall 55, 56"""
     limits = {"segment_bytes": 1 << 20, "snapshot_log_bytes": 2 << 20, "log_tail_bytes": 0}
     limits |= {"log_memory_bytes": 1 << 20, "entry_bytes": 1 << 18}
@@ -103,7 +103,7 @@ def test_a_node_that_is_far_behind_comes_back() -> None:
         assert "snapshot" in behind.log_of_this_life
 
 
-def test_a_node_stops_while_it_makes_a_snapshot() -> None:
+def test_a_node_exits_cleanly_while_it_takes_a_snapshot() -> None:
     """pitfall 58, 60: the node ends in time, and its next start removes the incomplete snapshot."""
     with Cluster(1).start() as cluster:
         node = cluster["node1"]

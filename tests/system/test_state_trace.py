@@ -50,7 +50,7 @@ def test_no_trace_is_written_by_default(tmp_path: Path, monkeypatch: pytest.Monk
         assert (tmp_path / "node1.ndjson").stat().st_size
 
 
-def test_a_trace_that_cannot_be_written_ends_the_node(tmp_path: Path) -> None:
+def test_a_node_exits_if_it_cannot_write_its_trace(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with Cluster(1, state_trace=str(tmp_path / "file")) as cluster:
         node = cluster["node1"]

@@ -20,7 +20,7 @@ from tests.system.certified import encrypted, issue
 pytestmark = needs_openssl
 
 
-def test_an_encrypted_cluster_survives_its_leader_and_hears_no_stranger() -> None:
+def test_an_encrypted_cluster_survives_its_leader_and_rejects_a_foreign_ca() -> None:
     with Cluster(3, addresses=encrypted()) as cluster:
         place = issue(cluster)
         cluster.start()
@@ -70,7 +70,7 @@ def _last_index(node: Node) -> int:
     return int(next(each["last_index"] for each in members if each["name"] == node.name))
 
 
-def test_a_node_whose_certificate_is_not_usable_says_so_and_ends() -> None:
+def test_a_node_without_its_certificates_exits_with_the_reason() -> None:
     with Cluster(3, addresses=encrypted()) as cluster:
         node = cluster["node1"]
         node.start()

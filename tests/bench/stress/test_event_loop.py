@@ -17,7 +17,7 @@ from tests.support.waiting import wait_until
 from tests.system.certified import encrypted, issue
 
 
-def test_the_loads_have_every_method():
+def test_the_loads_call_every_method_except_reseed():
     used = {each.method.removeprefix("org.varlink.") for x in loads.LOADS.values() for each in x}
     methods = {
         f"{interface.rpartition('.')[2]}.{name}"

@@ -26,7 +26,7 @@ def test_the_surface_of_every_release_is_still_there(monkeypatch):
     assert not found, "\n".join(found)
 
 
-def test_only_a_loss_or_a_new_demand_is_a_break():
+def test_only_a_removal_or_a_new_requirement_breaks_compatibility():
     before = {"put", "put --ttl", "put needs key"}
     assert breaks(before, {"put", "put --ttl", "put --new", "get", "get needs key"}) == []
     assert breaks(before, {"put", "put needs key", "put needs value"}) == [

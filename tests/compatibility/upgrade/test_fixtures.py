@@ -67,7 +67,7 @@ async def test_all_nodes_end_with_the_same_keys_and_hashes(autojump_clock, tmp_p
         assert (await cluster["node1"].put("last", "again")).existed
 
 
-async def test_the_history_of_old_keys_is_trimmed_and_not_wrong(autojump_clock, tmp_path):
+async def test_the_incomplete_history_of_0_1_0a_is_reported_as_trimmed(autojump_clock, tmp_path):
     """A key was deleted after the last put, and no event says so."""
     last_put = max(revision for *_, revision in unpack(f"{V0_1_0A}-young", tmp_path)["keys"])
     async with upgraded(tmp_path, ["node1"]) as cluster:
@@ -91,7 +91,7 @@ def test_a_backup_is_restored(tmp_path, release):
 
 
 @pytest.mark.parametrize("name", [case(name) for name in SCENARIOS])
-def test_the_tools_for_stopped_nodes_read_it_and_change_nothing(tmp_path, name):
+def test_the_tools_for_stopped_nodes_read_an_old_directory_and_change_nothing(tmp_path, name):
     expected = unpack(name, tmp_path)
     directory = tmp_path / expected["members"][-1]
     before = content(directory)

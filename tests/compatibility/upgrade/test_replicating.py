@@ -11,7 +11,9 @@ from tests.compatibility.upgrade.stored import unpack, upgraded
 
 
 @pytest.mark.parametrize("release", [V0_4_0, V0_5_0, V0_6_0])
-async def test_only_the_copy_that_was_current_is_current(autojump_clock, tmp_path, release):
+async def test_the_stored_records_still_identify_the_current_and_the_stale_copy(
+    autojump_clock, tmp_path, release
+):
     unpack(f"{release}-replicating", tmp_path)
     async with upgraded(tmp_path, ["node1"]) as cluster:
         store = Store(cluster["node1"].node)

@@ -63,7 +63,7 @@ def is_refused(*words):
 
 
 @pytest.mark.parametrize("change", [newer_state, newer_snapshot])
-def test_a_state_or_snapshot(node, change):
+def test_a_newer_state_or_snapshot_is_refused_and_left_unchanged(node, change):
     change(node)
     before = content(node.data)
     node.start()
@@ -75,7 +75,7 @@ def test_a_state_or_snapshot(node, change):
     assert content(node.data) == before
 
 
-def test_a_backup(node, tmp_path):
+def test_a_newer_backup_is_not_restored(node, tmp_path):
     about = Backup("ab" * 16, 1, 1, node.settings["members"], "node1", "7.7.0", 0)
     with (tmp_path / "backup").open("wb") as file:
         founding.write_backup(REAL_FILES, make_newer(node.data / "state" / "kv.db"), file, about)
@@ -84,7 +84,7 @@ def test_a_backup(node, tmp_path):
     assert is_refused("restore", tmp_path / "backup", "--config", node.config)
 
 
-def test_a_committed_command(node):
+def test_a_node_exits_at_a_committed_command_in_an_unknown_format(node):
     before = keys_in(node.data / "state" / "kv.db")
     payload = encode_command(Command(bytes(8), 0, "node1", b"\x91\x77"))
     with opened(node) as disk:
@@ -96,7 +96,7 @@ def test_a_committed_command(node):
     assert keys_in(node.data / "state" / "kv.db") == before
 
 
-async def test_a_snapshot_from_the_leader(autojump_clock, tmp_path):
+async def test_a_follower_fails_instead_of_installing_a_newer_snapshot(autojump_clock, tmp_path):
     async with running(tmp_path, raft=SMALL, segment_bytes=8192) as cluster:
         leader, (late, _) = await cluster.leader(), await cluster.followers()
         await cluster.crash(late.name)

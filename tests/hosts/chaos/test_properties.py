@@ -30,7 +30,7 @@ ONE_LINK = {frozenset(("node1", "node2"))}
         (Situation(mount_in_use={("node1", "mount")}, impaired={"node1"}), True),
     ],
 )
-def test_when_a_set_must_serve(situation, must_serve):
+def test_a_set_must_serve_unless_the_situation_excuses_it(situation, must_serve):
     assert situation.must_serve(MOUNT, {"node1": {MOUNT.mount}}) == must_serve
 
 
@@ -52,7 +52,7 @@ def test_a_host_that_keeps_its_lease_or_can_stop_is_not_reset():
     assert not Situation(impaired={"node1"}).may_reset("node1", FENCED)
 
 
-def test_a_set_may_move_unless_it_must_stay():
+def test_a_move_is_a_violation_only_for_a_set_that_must_stay():
     stays = Situation(stays={"mount": "node1"})
     assert stays.forbidden_move(MOUNT, {"node2": {MOUNT.service}}) == "node2"
     assert stays.forbidden_move(MOUNT, {"node1": {MOUNT.service}}) is None

@@ -66,7 +66,7 @@ def test_softdog_is_loaded_although_it_is_blacklisted(guest):
     guest.sh("modprobe -r softdog")
 
 
-def test_unfit_devices_are_refused_and_not_armed(guest):
+def test_unsuitable_devices_are_refused_and_not_armed(guest):
     guest.sh("modprobe softdog nowayout=1")
     assert "can never be disarmed (nowayout)" in refusal(guest, "softdog")
     assert "is not in /sys/class/watchdog" in refusal(guest, "watchdog")

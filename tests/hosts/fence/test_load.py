@@ -40,7 +40,7 @@ def listen(fifo, gaps):
         fed = None if data.endswith(b"V") else time.monotonic()
 
 
-def test_no_needless_reset_under_load(installed, tmp_path):
+def test_the_watchdog_is_fed_in_time_under_load_and_faults(installed, tmp_path):
     gaps = []
     with Machine(installed, tmp_path, tmp_path / "console.log") as host:
         host.sh("mkfifo /dev/stand-in; mkdir /disk; mount --bind /shared /disk")

@@ -51,7 +51,7 @@ def partition(hosts):
     return cut, started
 
 
-def test_a_killed_keeper_is_replaced_in_time(holder):
+def test_a_killed_watchdog_daemon_is_replaced_in_time(holder):
     holder.sh(f"systemctl kill --signal=KILL raftd-fence@watchdog0; sleep {3 * TIMEOUT_S}")
     assert holder.sh("systemctl show -P NRestarts raftd-fence@watchdog0") == "1"
     holder.sh(FENCED)
@@ -80,7 +80,7 @@ def test_a_process_in_the_mount_resets_the_host_before_the_next_one_starts(holde
     holder.sh("journalctl -b -1 -t raftd-fence | grep 'app.service has not stopped'")
 
 
-def test_a_stalled_keeper_resets_the_host(holder, hosts):
+def test_the_host_is_reset_if_its_watchdog_daemon_is_frozen(holder, hosts):
     holder.sh("systemctl kill --signal=STOP raftd-fence@watchdog0")
     started = float(hosts["node2"].until("sleep 1; grep . /run/started"))
     assert len(holder.resets) == 1

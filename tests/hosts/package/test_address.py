@@ -40,7 +40,7 @@ def believed_mac(machine: Machine, ip: str) -> str:
     return str(entry["lladdr"])
 
 
-def test_a_service_and_its_address_move_and_other_hosts_know_it_at_once(hosts: Hosts) -> None:
+def test_neighbors_learn_the_new_mac_immediately_when_an_address_moves(hosts: Hosts) -> None:
     first, second, client = hosts.values()
     for number, machine in enumerate(hosts.values(), 1):
         own = f"2001:db8::{number}/64"
@@ -74,7 +74,7 @@ def host(host: Machine) -> Machine:
     return host
 
 
-def test_an_address_is_there_while_its_service_runs_and_not_longer(host: Machine) -> None:
+def test_an_address_is_assigned_only_while_its_unit_runs(host: Machine) -> None:
     for unit, ip in (IPV4, IPV6):
         host.run("systemctl", "start", unit)
         assert has(host, ip)
@@ -100,7 +100,7 @@ def test_an_address_is_there_while_its_service_runs_and_not_longer(host: Machine
         assert not has(host, ip)
 
 
-def test_a_host_that_cannot_have_an_address_says_why_and_does_not_try_again(
+def test_an_unusable_address_fails_with_the_reason_and_is_not_retried(
     host: Machine,
 ) -> None:
     for name, status, reason in (

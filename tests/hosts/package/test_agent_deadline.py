@@ -43,7 +43,7 @@ exec /bin/systemctl "$@"
 """
 
 
-def test_the_deadline_waits_for_nothing_and_no_module_is_loaded_late(host, tmp_path):
+def test_the_agents_main_thread_never_blocks_and_no_module_is_loaded_late(host, tmp_path):
     for name, text in (("devices", SERVICE), ("tunnel", TUNNEL)):
         host.write(f"/etc/systemd/system/{name}.service", text)
     host.write("/opt/app", APP)

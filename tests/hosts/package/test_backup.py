@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.hosts.package.machine import Machine
 
 
-def test_a_backup_of_the_state_is_saved_and_old_ones_go(host: Machine) -> None:
+def test_a_backup_is_saved_and_the_oldest_backups_are_deleted(host: Machine) -> None:
     host.run("systemctl", "start", "raftd@node1")
     host.until("raftctl kv put kept 1")
     host.sh(
@@ -21,7 +21,7 @@ def test_a_backup_of_the_state_is_saved_and_old_ones_go(host: Machine) -> None:
     assert host.sh(f"head -c 15 /var/backups/raftd/node1/{newest}") == "SQLite format 3"
 
 
-def test_a_failed_backup_is_a_failed_unit(host: Machine) -> None:
+def test_the_unit_fails_if_the_backup_fails(host: Machine) -> None:
     assert host.run("systemctl", "start", "raftd-backup@node1", check=False).returncode != 0
     assert "raftd-backup@node1" in host.out("systemctl", "--failed", "--plain")
     assert "node1 is not running on this host" in host.journal("-t", "raftd-backup")

@@ -75,7 +75,7 @@ def test_an_agent_that_dies_during_a_slow_validation_is_replaced_in_time(host):
 
 
 @pytest.mark.long
-def test_reset_failed_ends_the_report_of_flapping(host):
+def test_reset_failed_clears_the_flapping_finding(host):
     passes_once = "test ! -e /run/sick || mkdir /run/$(systemctl show -P InvocationID app)"
     start(host, f'[check]\ncommand = "{passes_once}"\ninterval = 0.2')
     host.sh("touch /run/sick")

@@ -40,7 +40,7 @@ def test_a_client_connects_to_an_address_that_no_setting_names(host, tmp_path):
 
 
 @pytest.mark.long
-def test_the_bundle_file_from_an_upgrade_to_a_purge(machine, shared):
+def test_the_ca_bundle_file_appears_with_an_upgrade_and_stays_until_a_purge(machine, shared):
     host, read = machine, "runuser -u nobody -- cat /var/lib/raftd-ca/node1.pem"
     (shared / "0.5.0.deb").write_bytes(earlier.package_of("1f094ba").read_bytes())
     host.sh("dpkg -i /shared/0.5.0.deb")

@@ -41,7 +41,7 @@ def everywhere(hosts, script):
         list(pool.map(lambda host: host.sh(script), hosts.values()))
 
 
-def test_six_services_through_crash_move_partition_and_reinstallation(three_hosts):
+def test_no_service_runs_twice_during_a_crash_move_partition_or_reinstallation(three_hosts):
     hosts, first = three_hosts, three_hosts["node1"]
     everywhere(hosts, PREPARE)
     with never_twice(hosts, *SERVICES, "raftd-address"):

@@ -189,7 +189,9 @@ def suffer(hosts, fault):
 
 @pytest.mark.long
 @pytest.mark.skipif(not all(map(shutil.which, ("strace", "nft"))), reason="needs strace and nft")
-def test_doctor_and_explain(with_services, shared, tmp_path):
+def test_doctor_and_explain_report_the_cause_and_remedy_of_each_fault(
+    with_services, shared, tmp_path
+):
     require_library()
     with Hosts.boot(with_services, shared, tmp_path) as hosts:
         form(hosts)

@@ -14,7 +14,7 @@ FAULT_S = 20
 
 
 @pytest.mark.long
-def test_frozen_disks_and_a_cut_link_to_the_leader_stop_nothing(installed, shared, tmp_path):
+def test_frozen_disks_and_a_partition_from_the_leader_stop_nothing(installed, shared, tmp_path):
     with Lab.boot(installed, shared, tmp_path, [ADDRESS], disks=True) as lab:
         lab.start_service()
         for fault in (scenarios.frozen_disks, scenarios.link_cut):

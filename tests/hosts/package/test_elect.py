@@ -49,7 +49,7 @@ def test_a_unit_runs_on_one_host_at_a_time(three_hosts: Hosts) -> None:
     assert turns(three_hosts) == ["node1", "node2", "node3", "node1", "node2", "node3"]
 
 
-def test_wrong_use_fails_at_once_and_says_what_to_do(host: Machine) -> None:
+def test_the_agent_of_an_enabled_or_missing_unit_fails_with_the_reason(host: Machine) -> None:
     install(host)
     host.run("systemctl", "enable", "app")
     for service, status, sentence in (
@@ -65,7 +65,7 @@ def test_wrong_use_fails_at_once_and_says_what_to_do(host: Machine) -> None:
         assert sentence in host.journal("-u", service)
 
 
-def test_a_unit_goes_on_while_raftctl_is_killed_or_it_is_restarted_by_hand(host: Machine) -> None:
+def test_a_unit_keeps_its_lock_when_it_is_restarted_or_its_agent_is_killed(host: Machine) -> None:
     """It ran already when raftd-elect was started."""
     install(host)
     host.run("systemctl", "start", "app", "raftd@node1")
@@ -84,7 +84,7 @@ def test_a_unit_goes_on_while_raftctl_is_killed_or_it_is_restarted_by_hand(host:
     wait_until(lambda: host.until("raftctl -o json locks") == lock, f"the lock is still {lock}")
 
 
-def test_raftd_elect_ends_after_its_unit_even_if_raftctl_is_killed_meanwhile(
+def test_the_unit_stops_before_its_agent_even_if_the_agent_is_killed_meanwhile(
     host: Machine,
 ) -> None:
     install(host)
@@ -103,7 +103,7 @@ def test_raftd_elect_ends_after_its_unit_even_if_raftctl_is_killed_meanwhile(
     assert host.out("raftctl", "-o", "json", "locks") == ""
 
 
-def test_a_unit_is_stopped_where_it_was_started_by_hand(host: Machine) -> None:
+def test_a_standby_stops_a_unit_that_was_started_manually(host: Machine) -> None:
     install(host)
     host.run("systemctl", "start", "raftd@node1")
     host.sh("cd /; raftctl lock raftd/units/app.service sleep infinity >/dev/null 2>&1 &")
@@ -135,7 +135,7 @@ def test_the_address_that_a_unit_needs_stops_with_it(host: Machine) -> None:
 
 
 @pytest.mark.long
-def test_a_drain_before_the_first_unit_counts(three_hosts):
+def test_a_drain_applies_to_a_unit_that_is_added_later(three_hosts):
     three_hosts["node1"].sh("raftctl drain; raftctl drain node2")
     for host in three_hosts.values():
         install(host)

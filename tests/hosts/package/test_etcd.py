@@ -27,7 +27,7 @@ with Grpc("http://127.0.0.1:2379") as plain, Json("https://127.0.0.1:2380", cont
 """
 
 
-def test_grpc_json_and_tls(host, tmp_path):
+def test_the_etcd_port_serves_grpc_in_plaintext_and_json_over_tls(host, tmp_path):
     authority = Authority(tmp_path)
     for file in (authority.file, *authority.issue("server")):
         host.write(f"/etc/raftd/{file.name}", file.read_text())

@@ -64,7 +64,7 @@ def test_the_single_node_works_immediately_and_grows_with_its_data(hosts):
 
 @pytest.mark.long
 @pytest.mark.parametrize("system", ["trixie"], indirect=True)
-def test_members_add_and_stopped_example_nodes(hosts):
+def test_the_advice_of_members_add_and_join_works_with_stopped_trial_nodes(hosts):
     one, two, three = hosts.values()
     one.sh(TRY)
     two.sh(f"{TRY} && systemctl stop raftd@node1")
@@ -83,7 +83,7 @@ def test_members_add_and_stopped_example_nodes(hosts):
 
 @pytest.mark.long
 @pytest.mark.parametrize("system", ["bookworm"], indirect=True)
-def test_another_first_name_and_a_token_for_node1(hosts):
+def test_the_advice_of_init_and_join_works_if_node1_is_not_the_first_host(hosts):
     one, two, three = hosts.values()
     for host in (one, two):
         host.sh(f"systemctl enable raftd@node1 && {TRY}")

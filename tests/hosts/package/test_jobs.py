@@ -62,7 +62,7 @@ def test_a_timer_on_three_hosts_runs_its_service_on_one(three_hosts: Hosts) -> N
     assert "backup.service" in three_hosts[first].out("systemctl", "--failed", "--plain")
 
 
-def test_a_service_fails_if_raftctl_cannot_be_asked(host: Machine) -> None:
+def test_a_job_fails_instead_of_being_skipped_if_raftctl_cannot_run(host: Machine) -> None:
     host.run("systemctl", "start", "raftd@node1")
     host.until("raftctl kv put a b")
     install(host)

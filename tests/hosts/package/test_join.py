@@ -35,7 +35,7 @@ def _tokens(said):
 
 
 @pytest.mark.parametrize("system", ["bookworm"], indirect=True)
-def test_six_commands(mixed):
+def test_the_six_commands_of_the_readme_create_a_cluster(mixed):
     one, two, three = mixed.values()
     for_two, for_three = _tokens(one.sh(INIT))
     assert "It becomes a voter when node3" in two.run("raftd", "join", text=for_two).stdout
@@ -60,7 +60,7 @@ def test_six_commands(mixed):
 
 @pytest.mark.long
 @pytest.mark.parametrize("system", ["trixie"], indirect=True)
-def test_failures_and_disasters(mixed):
+def test_tokens_work_after_mistakes_and_after_a_recovery_or_restore(mixed):
     one, two, three = mixed.values()
     assert "first host in the list" in two.run(*INIT.split(), check=False).stderr
     one.sh(f"umask 077; {INIT}")

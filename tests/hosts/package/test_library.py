@@ -34,7 +34,7 @@ def both(host: Machine) -> Machine:
     return host
 
 
-def test_programs_reach_the_daemon_beside_them(both: Machine) -> None:
+def test_programs_reach_the_node_on_their_host(both: Machine) -> None:
     """The clients of Debian's own Python and anyio, without the packages that the daemon needs."""
     assert both.run("python3", "-c", SYNCHRONOUS).stdout == "blue\n"
     assert both.run("python3", "-c", ASYNCHRONOUS).stdout == "green\n"

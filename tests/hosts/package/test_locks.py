@@ -111,7 +111,7 @@ def term_of(hosts: Hosts) -> int:
     return int(json.loads(hosts["node3"].until("raftctl -o json leader"))["term"])
 
 
-def test_when_the_command_was_killed_the_next_host_has_the_lock(work: Work) -> None:
+def test_the_next_host_gets_the_lock_when_the_command_is_killed(work: Work) -> None:
     work.start("node1", "node2", "node3")
     work.wait_for("node1")
     work.kill_command("node1")
@@ -122,7 +122,7 @@ def test_when_the_command_was_killed_the_next_host_has_the_lock(work: Work) -> N
 
 
 @pytest.mark.parametrize("elections", [10, pytest.param(100, marks=pytest.mark.long)])
-def test_elections_and_restarts_disturb_neither_the_command_nor_who_waits(
+def test_elections_and_restarts_disturb_neither_the_holder_nor_the_waiter(
     hosts: Hosts, work: Work, elections: int
 ) -> None:
     work.start("node1", "node2")
@@ -186,7 +186,7 @@ def fail(hosts: Hosts, node: str, fault: str) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("fault", ["cut", "freeze", "kill", "power"])
 @pytest.mark.parametrize("leads", [True, False])
-def test_the_command_has_ended_before_another_host_gets_the_lock(
+def test_the_command_has_stopped_before_another_host_gets_the_lock(
     hosts: Hosts, work: Work, fault: str, leads: bool
 ) -> None:
     leader = hosts.leader()

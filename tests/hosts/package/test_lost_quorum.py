@@ -51,7 +51,7 @@ def add_web(hosts):
 
 
 @pytest.mark.parametrize("held", [False, True])
-def test_a_planned_shutdown_of_all_hosts(three_hosts, held):
+def test_a_service_returns_after_a_planned_shutdown_of_all_hosts(three_hosts, held):
     page = section_of(DOCS / "operations/maintenance.md", "Shut down the whole")
     (stop,) = re.findall(r"(?s)```sh\n(.*?)\s*```", page)
     hosts, active = three_hosts, three_hosts["node3"]
@@ -73,7 +73,7 @@ def test_a_planned_shutdown_of_all_hosts(three_hosts, held):
     assert serving(hosts) == ("node3" if held else holder(hosts, "web"))
 
 
-def test_the_survivor_serves_and_both_hosts_return(hosts):
+def test_the_last_host_serves_after_a_recovery_and_the_failed_hosts_rejoin(hosts):
     hosts.form_cluster("--tokens")
     survivor, *failed = hosts.values()
     with Probe(hosts) as probe, never_twice(hosts, "web"):

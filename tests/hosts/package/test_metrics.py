@@ -14,7 +14,7 @@ print(connection.getresponse().read().decode())
 """
 
 
-def test_port_commands_and_files(host):
+def test_the_metrics_port_and_commands_work_and_the_monitoring_files_are_installed(host):
     host.write("/etc/raftd/node1.toml", CONFIGURATION)
     host.run("systemctl", "start", "raftd@node1")
     host.sh("raftctl once --every 1h report -- true")

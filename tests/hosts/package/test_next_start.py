@@ -46,7 +46,7 @@ def test_a_node_that_would_not_come_back_is_not_stopped(three_hosts):
 
 @pytest.mark.long
 @pytest.mark.parametrize("old_hosts", ["1f094ba"], indirect=True)
-def test_a_node_of_0_5_is_checked_too(old_hosts):
+def test_a_node_of_0_5_that_would_not_come_back_is_not_stopped(old_hosts):
     host = old_hosts["node2"]
     host.sh("dpkg -i /shared/raftd.deb; chmod 600 /etc/raftd/node2.toml")
     refuses(host, "restart", "node2.toml: cannot be read")

@@ -11,7 +11,7 @@ from tests.support.paths import REPOSITORY
 from tests.support.waiting import wait_until
 
 
-def test_an_upgrade_restarts_nobody_and_keeps_everything(cluster: Machine) -> None:
+def test_an_upgrade_restarts_no_node_and_keeps_the_data_and_configuration(cluster: Machine) -> None:
     cluster.until("raftctl --node node1 kv put kept 1")
     configuration = cluster.sh("cat /etc/raftd/node1.toml")
     before = pids(cluster)
@@ -44,7 +44,7 @@ def pids(cluster: Machine) -> list[str]:
     return [cluster.show(f"raftd@node{n}", "MainPID") for n in (1, 2, 3)]
 
 
-def test_installed_by_apt_kept_by_removal_gone_after_a_purge(machine: Machine) -> None:
+def test_a_removal_keeps_the_data_and_a_purge_keeps_only_the_backups(machine: Machine) -> None:
     host = machine
     host.run("apt-get", "install", "--yes", "/shared/raftd.deb")
     for unit in ("raftd@node1", "raftd-reboot", "raftd-reboot.timer"):
@@ -95,7 +95,7 @@ def test_a_host_that_has_a_configuration_gets_no_other_one(machine: Machine) -> 
         assert machine.sh("ls /etc/raftd") == "node2.toml"
 
 
-def test_the_trial_configuration_goes_when_a_cluster_is_set_up(host: Machine) -> None:
+def test_init_removes_the_trial_configuration(host: Machine) -> None:
     host.run("apt-get", "install", "--yes", "/shared/next.deb")
     said = host.out("raftd", "init", "--trust-network", "node1=192.0.2.1", "node2=127.0.0.1")
     assert "/etc/raftd/node1.toml  removed" in said
@@ -146,12 +146,12 @@ def test_the_package_lists_exactly_the_libraries_that_it_bundles(host: Machine) 
     assert {name for name, _, kind in rows if "C extension" in kind} == libraries("*.so")
 
 
-def test_everything_is_compiled_so_that_commands_start_at_once(host: Machine) -> None:
+def test_the_modules_are_compiled_so_that_commands_start_quickly(host: Machine) -> None:
     count = host.sh("find /usr/lib/raftd/raftctl -name '*.pyc' | wc -l")
     assert int(count) > 10
 
 
-def test_manual_pages_and_completions_are_there(host: Machine) -> None:
+def test_man_pages_and_completions_are_installed(host: Machine) -> None:
     listed = host.sh("dpkg -L raftd")
     for path in (
         "/usr/share/man/man8/raftd.8.gz",
@@ -164,7 +164,7 @@ def test_manual_pages_and_completions_are_there(host: Machine) -> None:
         assert path in listed
 
 
-def test_completion_knows_live_members_and_keys(cluster: Machine) -> None:
+def test_completion_offers_the_members_and_keys_of_a_running_cluster(cluster: Machine) -> None:
     cluster.until("raftctl --node node1 kv put app/mode blue")
 
     def completed(words: str, count: int) -> list[str]:

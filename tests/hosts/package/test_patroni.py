@@ -33,7 +33,7 @@ def has(host, count):
     host.until(f"{query} | grep -x {count}", PATIENCE)
 
 
-def test_from_fresh_hosts_to_a_takeover(hosts):
+def test_a_database_that_is_set_up_by_the_manual_survives_its_primary(hosts):
     psql = f"PGPASSWORD=secret {re.search(r'(psql .*)', PAGE)[1]} -Atc"
     hosts["node1"].until(f"{psql} 'CREATE TABLE notes AS SELECT 1'", PATIENCE)
     for host in hosts.values():

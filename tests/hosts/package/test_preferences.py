@@ -29,7 +29,9 @@ def wait_until_all_are_at_home(hosts: Hosts) -> None:
         hosts[node].run("systemctl", "is-active", unit)
 
 
-def test_units_are_back_on_their_hosts_after_all_have_rebooted(three_hosts: Hosts) -> None:
+def test_services_fail_back_to_their_preferred_hosts_after_a_rolling_reboot(
+    three_hosts: Hosts,
+) -> None:
     first = three_hosts["node1"]
     for host in three_hosts.values():
         install(host)

@@ -39,7 +39,7 @@ def hosts(fresh_hosts):
     return fresh_hosts
 
 
-def test_the_getting_started_tutorial(system, shared, tmp_path):
+def test_the_service_of_the_getting_started_tutorial_moves_and_fails_over(system, shared, tmp_path):
     tree = debian.system(system.name.partition("-")[0], "nginx-light", "curl")
     with Hosts.boot(tree, shared, tmp_path) as hosts:
         for host in hosts.values():
@@ -55,7 +55,7 @@ def test_the_getting_started_tutorial(system, shared, tmp_path):
         assert hosts["node3"].until(fetch) in {"node1", "node3"}
 
 
-def test_two_servers_and_a_host_that_only_votes(hosts):
+def test_two_servers_fail_over_with_a_third_host_that_only_votes(hosts):
     follow(recipe("Two nodes"), hosts)
     voter = hosts["node3"]
     voter.until("raftctl status --check")
@@ -135,7 +135,7 @@ def as_client(hosts, function, *arguments):
         return pool.submit(function, *arguments).result()
 
 
-def test_an_address_that_a_provider_assigns(three_hosts, tmp_path):
+def test_an_address_that_a_provider_assigns_fails_over_through_its_api(three_hosts, tmp_path):
     hosts, refused = three_hosts, set()
 
     def is_reached(node):

@@ -47,7 +47,7 @@ def test_the_services_are_confined(host: Machine, unit: str, most: float) -> Non
     assert float(match[1]) <= most, text
 
 
-def test_the_status_line_tells_role_term_leader_and_lag(cluster: Machine) -> None:
+def test_the_status_line_shows_role_term_leader_and_lag(cluster: Machine) -> None:
     def all_tell() -> bool:
         first = leader(cluster)
         wanted = dict.fromkeys(nodes(), f"follower in term [0-9]+, leader {first}, up to date")
@@ -64,7 +64,9 @@ def nodes() -> list[str]:
     return ["node1", "node2", "node3"]
 
 
-def test_who_may_use_the_socket_and_who_may_change_the_cluster(host: Machine) -> None:
+def test_the_raftd_group_may_write_but_not_reload_and_other_users_are_refused(
+    host: Machine,
+) -> None:
     host.run("useradd", "--groups", "raftd", "member")
     host.run("useradd", "stranger")
     start(host)
@@ -76,7 +78,7 @@ def test_who_may_use_the_socket_and_who_may_change_the_cluster(host: Machine) ->
     assert (outside.returncode, "not permitted" in outside.stderr) == (7, True)
 
 
-def test_a_node_without_a_configuration_fails_at_once_and_says_why(host: Machine) -> None:
+def test_a_node_without_a_configuration_fails_immediately_with_the_reason(host: Machine) -> None:
     done = host.run("systemctl", "start", "raftd@nobody", check=False)
     assert done.returncode != 0
     shown = host.properties("raftd@nobody", "NRestarts", "ExecMainStatus", "ActiveState")
@@ -84,7 +86,7 @@ def test_a_node_without_a_configuration_fails_at_once_and_says_why(host: Machine
     assert "/etc/raftd/nobody.toml: cannot be read (No such file" in host.journal()
 
 
-def test_a_killed_node_comes_back_with_what_it_had(host: Machine) -> None:
+def test_a_killed_node_is_restarted_and_keeps_its_data(host: Machine) -> None:
     start(host)
     host.run("raftctl", "kv", "put", "kept", "1")
     host.run("systemctl", "kill", "--signal=KILL", NODE)
@@ -116,7 +118,7 @@ def test_a_lock_outlives_a_restart_of_the_service(host: Machine) -> None:
     assert warnings == 1, "systemd-nspawn forbids that"
 
 
-def test_the_watchdog_restarts_a_node_that_stands_still(host: Machine) -> None:
+def test_the_watchdog_restarts_a_frozen_node(host: Machine) -> None:
     start(host)
     host.run("systemctl", "kill", "--signal=STOP", NODE)
     host.until(f"test $(systemctl show {NODE} -P NRestarts) = 1 && systemctl is-active {NODE}")
@@ -125,7 +127,9 @@ def test_the_watchdog_restarts_a_node_that_stands_still(host: Machine) -> None:
 
 
 @pytest.mark.parametrize("status", [64, 65, 74, 78])
-def test_permanent_errors_are_not_restarted(host: Machine, status: int) -> None:
+def test_a_node_that_exits_with_a_permanent_error_is_not_restarted(
+    host: Machine, status: int
+) -> None:
     host.run("mkdir", "-p", f"/run/systemd/system/{NODE}.service.d")
     host.write(
         f"/run/systemd/system/{NODE}.service.d/fail.conf",
@@ -139,7 +143,7 @@ def test_permanent_errors_are_not_restarted(host: Machine, status: int) -> None:
     assert shown == {"NRestarts": "0", "ExecMainStatus": str(status), "ActiveState": "failed"}
 
 
-def test_a_bad_configuration_is_told_in_the_journal(host: Machine) -> None:
+def test_an_invalid_configuration_is_reported_in_the_journal(host: Machine) -> None:
     host.write("/etc/raftd/node1.toml", 'election_timeout_ms = "soon"\n' + MEMBERS)
     assert host.run("systemctl", "start", NODE, check=False).returncode != 0
     assert "election_timeout_ms: 'soon' is not a range" in host.journal("-t", "raftd")
@@ -149,7 +153,7 @@ def test_a_bad_configuration_is_told_in_the_journal(host: Machine) -> None:
     }
 
 
-def test_damaged_data_is_told_with_its_way_out(host: Machine) -> None:
+def test_corrupt_data_is_reported_with_its_remedy(host: Machine) -> None:
     start(host)
     host.run("systemctl", "stop", NODE)
     host.sh("cd /var/lib/raftd/node1 && for f in hard-state*; do echo rubbish >$f; done")
@@ -160,7 +164,7 @@ def test_damaged_data_is_told_with_its_way_out(host: Machine) -> None:
     assert "remove this member and add it again" in told
 
 
-def test_a_leader_that_is_stopped_hands_over_first(cluster: Machine) -> None:
+def test_a_leader_transfers_leadership_before_it_stops(cluster: Machine) -> None:
     first = leader_known_to_all(cluster)
     cluster.run("systemctl", "stop", f"raftd@{first}")
     assert cluster.show(f"raftd@{first}", "Result") == "success"
@@ -201,7 +205,7 @@ def test_a_reload_reads_the_log_levels_and_a_bad_one_changes_nothing(host: Machi
     host.run("raftctl", "kv", "put", "still", "here")
 
 
-def test_the_journal_has_fields_to_ask_for_and_explains_events(host: Machine) -> None:
+def test_journal_entries_have_searchable_fields_and_catalog_texts(host: Machine) -> None:
     start(host)
     (entry,) = host.entries("RAFTD_NODE=node1", "MESSAGE_ID=9257a00d59d24c7394a2e19f11033039")
     assert entry["MESSAGE"] == "raft: node1 became leader in term 1"
@@ -276,7 +280,7 @@ def test_the_drop_in_of_the_manual_allows_other_directories(host: Machine) -> No
     host.until("cat /tmp/said; grep -q 'node1 started: raftd' /tmp/said")
 
 
-def test_raftctl_says_why_no_node_runs(host: Machine) -> None:
+def test_raftctl_reports_why_no_node_runs(host: Machine) -> None:
     """It says less if systemd takes over a second to answer, or journald has not found the unit of
     the last line."""
     host.until("raftctl status 2>&1 >/dev/null | grep -F 'run `raftd init --tokens`'")

@@ -73,7 +73,7 @@ def test_a_set_starts_fails_and_stops_as_a_whole_and_never_without_the_lock(host
 
 
 @pytest.mark.long
-def test_a_part_may_do_some_work_and_end(host):
+def test_a_part_that_exits_successfully_does_not_fail_the_set(host):
     helper = "[Unit]\nPartOf=app.service\n[Service]\nType=exec\nExecStart=true\n"
     app = f"[Unit]\nWants=helper.service\n{SLEEPS}ExecStartPost=sleep 2\n"
     install(host, {"helper.service": helper, "app.service": app})
@@ -115,7 +115,7 @@ def test_unsafe_sets_are_refused_with_advice_that_works(host):
 
 
 @pytest.mark.long
-def test_a_hold_outlasts_raftd_and_the_host(three_hosts):
+def test_maintenance_mode_outlasts_a_stopped_node_and_a_power_cut(three_hosts):
     enable(three_hosts)
     first, second, _ = three_hosts.values()
     assert second.sh("raftctl units hold app") == "app.service is held on node1"

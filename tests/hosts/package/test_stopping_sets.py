@@ -29,7 +29,7 @@ def test_a_reboot_stops_units_that_start_before_the_agent_and_keeps_their_order(
 
 
 @pytest.mark.long
-def test_the_agent_of_a_target_is_replaced_and_its_set_goes_on(host):
+def test_a_target_keeps_running_while_its_killed_or_frozen_agent_is_replaced(host):
     units = {
         "t.target": "[Unit]\nWants=a.service\n",
         "a.service": f"[Unit]\nPartOf=t.target\n{SLEEPS}",

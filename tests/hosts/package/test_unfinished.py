@@ -59,7 +59,7 @@ def test_a_reboot_waits_for_a_failing_query_but_not_for_a_missing_logind(three_h
     host.wait_for_reboot()
 
 
-def test_a_run_is_lost_with_its_host_and_repeated_on_another(three_hosts):
+def test_a_job_that_is_lost_with_its_host_is_repeated_on_another(three_hosts):
     first, second, _ = three_hosts.values()
     start_job(first)
     second.until("raftctl jobs | grep running")

@@ -27,7 +27,7 @@ def test_an_init_script_fails_when_its_daemon_is_gone(host):
     host.until("journalctl -t raftd-elect | grep 'app.service has failed (no process is left)'")
 
 
-def test_a_stop_command_is_not_killed_if_nothing_else_can_end_the_service(host):
+def test_a_stop_command_is_not_killed_if_nothing_else_can_stop_the_service(host):
     app = "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=touch /run/tunnel\n"
     elect(host, {"app.service": f"{app}ExecStop=sleep 7\nExecStop=rm /run/tunnel\n"})
     host.sh("systemctl stop raftd@node1")

@@ -56,7 +56,7 @@ def test_a_running_service_is_added_changed_and_removed(host):
 
 
 @pytest.mark.long
-def test_addresses_are_added_concurrently_and_handed_over(servers):
+def test_addresses_are_added_concurrently_and_move_when_the_holder_removes_them(servers):
     first, before = servers["node1"], [files(host) for host in servers.values()]
     add = "add 192.0.2.10/24 --check-command 'test ! -e /run/sick'"
     assert all(each["check"]["passes"] for each in everywhere(servers, add))
@@ -158,7 +158,7 @@ def test_a_service_is_removed_only_where_that_is_safe(servers):
 
 
 @pytest.mark.long
-def test_wrappers_triggers_init_scripts_templates_and_linked_units(servers):
+def test_wrappers_triggers_init_scripts_templates_and_linked_units_can_be_added(servers):
     first, second, _ = servers.values()
     instance = f"postgresql@{first.sh('ls /etc/postgresql')}-main"
     names = ("postgresql", "app", "old", "worker@a-b", "linked")

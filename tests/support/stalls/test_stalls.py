@@ -108,7 +108,7 @@ def test_the_meter_finds_stalls_and_the_clock_leaves_them_out():
         (raised_during(pytest.fail.Exception("did not raise"), TimeoutError()), False),
     ],
 )
-def test_what_counts_as_a_timeout(error, expected):
+def test_an_error_counts_as_a_timeout_only_if_no_other_failure_is_involved(error, expected):
     assert is_timeout(error) is expected
 
 

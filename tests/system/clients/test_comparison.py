@@ -29,7 +29,7 @@ def both(request, etcd, cluster, seed):
 @pytest.mark.parametrize(
     "seed", [*range(3), *(pytest.param(n, marks=pytest.mark.long) for n in range(3, 30))]
 )
-def test_random_requests(both, seed):
+def test_random_requests_get_the_same_responses_as_from_etcd(both, seed):
     dice = random.Random(seed)
     requests = Requests(dice, both.revisions)
     for _ in range(STEPS):
@@ -43,7 +43,7 @@ def test_random_requests(both, seed):
 
 
 @pytest.mark.parametrize("seed", [0])
-def test_locks_and_elections(both):
+def test_locks_and_elections_behave_as_in_etcd(both):
     own = {"name": b"job", "lease": LEASES[0]}
     both.ask("Lock", own)
     both.ask("LeaseGrant", {"ID": LEASES[0], "TTL": 600})
@@ -63,7 +63,7 @@ def test_locks_and_elections(both):
 
 
 @pytest.mark.parametrize("seed", [1])
-def test_limits_and_small_methods(both):
+def test_limits_and_minor_methods_behave_as_in_etcd(both):
     for size in (1_572_000, 1_573_000):
         both.ask("Put", {"key": b"a", "value": bytes(size), "prev_kv": True})
     both.ask("Range", {"key": b"a", "revision": both.revisions[-1]})

@@ -56,7 +56,7 @@ def etcdctl(request, cluster):
     return made
 
 
-def test_keys_transactions_watches_and_compaction(etcdctl):
+def test_keys_transactions_watches_and_compaction_work(etcdctl):
     first = json.loads(etcdctl("put a 1 -w json"))["header"]["revision"]
     assert etcdctl("put a 2 --prev-kv --user=name:password") == "OK\na\n1\n"
     assert etcdctl("txn", 'value("a") = "2"\n\nput b 3\n\nput b 4\n\n') == "SUCCESS\n\nOK\n"
@@ -70,7 +70,7 @@ def test_keys_transactions_watches_and_compaction(etcdctl):
         assert "has been compacted" in etcdctl(f"{verb} a --rev={first}", fails=True)
 
 
-def test_leases(etcdctl):
+def test_a_lease_is_granted_renewed_listed_and_revoked(etcdctl):
     lease = etcdctl("lease grant 600").split()[1]
     etcdctl(f"put a 1 --lease={lease}")
     assert "TTL(600)" in etcdctl(f"lease keep-alive --once {lease}")
@@ -81,7 +81,7 @@ def test_leases(etcdctl):
     assert "already expired" in etcdctl(f"lease timetolive {lease}")
 
 
-def test_the_cluster(etcdctl, cluster):
+def test_the_member_endpoint_alarm_and_defrag_commands_work(etcdctl, cluster):
     rows = [line.split(", ") for line in etcdctl("member list").splitlines()]
     assert {row[2]: row[4] for row in rows} == {node.name: url_of(node) for node in cluster}
     rows = [line.split(", ") for line in etcdctl("endpoint status --cluster").splitlines()]
@@ -107,12 +107,12 @@ def test_a_snapshot_restores_in_etcd_and_in_raftd(etcdctl, tmp_path):
             assert "TTL(600s)" in moving.etcdctl(each, "lease", "timetolive", lease)
 
 
-def test_other_commands_name_raftds_way(etcdctl):
+def test_unsupported_commands_refer_to_their_raftctl_equivalent(etcdctl):
     assert "raftctl members remove" in etcdctl("member remove 1", fails=True)
     assert "raftctl clients" in etcdctl("user list", fails=True)
 
 
-def test_its_locks_and_those_of_raftctl_exclude_each_other(etcdctl):
+def test_the_locks_of_etcdctl_and_raftctl_exclude_each_other(etcdctl):
     lock = [sys.executable, "-m", "raftctl", "--socket", etcdctl.node.socket, "lock", "job"]
     with running(*lock, "--", "cat", **PIPES) as holder:
         etcdctl.queue("job", 1)
@@ -128,7 +128,7 @@ def test_its_locks_and_those_of_raftctl_exclude_each_other(etcdctl):
             assert subprocess.run(attempt, check=False, **PIPES).stdout == "ran\n"
 
 
-def test_a_waiter_whose_lease_has_ended_does_not_run_its_command(etcdctl):
+def test_a_waiter_whose_lease_is_revoked_does_not_run_its_command(etcdctl):
     with etcdctl.start("lock job") as holder:
         holder.stdout.readline()
         with etcdctl.start("lock job echo ran") as waiter:
@@ -139,7 +139,7 @@ def test_a_waiter_whose_lease_has_ended_does_not_run_its_command(etcdctl):
     assert "requested lease not found" in errors
 
 
-def test_elect(etcdctl):
+def test_an_observer_of_an_election_sees_each_winner(etcdctl):
     with etcdctl.start("elect chief one") as one, etcdctl.start("elect -l chief") as observer:
         assert [observer.stdout.readline() for _ in range(2)][1] == "one\n"
         one.stdout.readline()
@@ -149,7 +149,7 @@ def test_elect(etcdctl):
 
 
 @pytest.mark.parametrize("version", SUITES)
-def test_tls(version, tmp_path):
+def test_a_client_certificate_gives_access_once_the_client_is_added(version, tmp_path):
     authority = Authority(tmp_path)
     certificate, key = authority.issue("app")
     with Cluster(1, etcd=authority.settings()) as alone:

@@ -48,7 +48,7 @@ def names_in(page):
 
 
 @both_kinds
-def test_all_pages_show_the_state_of_the_first(kube, kind):
+def test_all_pages_of_a_list_show_the_same_revision(kube, kind):
     path, names = space(kube, kind), [f"n{number:02}" for number in range(25)]
     for name in names:
         kube.create(path, name)
@@ -65,7 +65,7 @@ def test_all_pages_show_the_state_of_the_first(kube, kind):
 
 
 @both_kinds
-def test_a_watch_sees_each_change_and_no_conflict(kube, kind):
+def test_a_watch_sees_each_change_but_not_a_rejected_update(kube, kind):
     path = space(kube, kind)
     events, first = kube.watch(path), kube.create(path, "a")
     kube.call("PUT", f"{path}/a", first | {"data": {"k": "AAAA"}})
@@ -74,7 +74,7 @@ def test_a_watch_sees_each_change_and_no_conflict(kube, kind):
     assert [*islice(events, 3)] == [("ADDED", "a"), ("MODIFIED", "a"), ("DELETED", "a")]
 
 
-def test_a_custom_resource(kube):
+def test_a_custom_resource_can_be_defined_created_and_listed(kube):
     schema = {"type": "object", "properties": {"size": {"type": "integer"}}}
     version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": schema}}
     names = {"plural": "widgets", "kind": "Widget"}
@@ -89,14 +89,14 @@ def test_a_custom_resource(kube):
     assert [each["size"] for each in kube.call("GET", path)["items"]] == [3]
 
 
-def test_the_largest_config_map(kube):
+def test_the_largest_config_map_can_be_created_and_updated(kube):
     path, data = space(kube, "configmaps"), {"k": "y" * 2**20}
     made = kube.create(path, "big", data={"k": "x" * 2**20})
     kube.call("PUT", f"{path}/big", made | {"data": data})
     assert [each["data"] for each in kube.call("GET", path)["items"]] == [data]
 
 
-def test_it_starts_with_a_list_of_over_64_mib(tmp_path):
+def test_the_api_server_starts_with_a_list_of_over_64_mib(tmp_path):
     """To fill its watch cache, it asks for 10,000 objects at a time, whatever their size. It is
     not ready until it has all secrets."""
     path, data = "/api/v1/namespaces/default/secrets", {"k": b64(bytes(10**6))}
@@ -144,7 +144,7 @@ def test_a_killed_leader_loses_no_write_and_no_event(kube, cluster, kind):
     assert names_in(kube.call("GET", path)) == names
 
 
-def test_it_moves_from_etcd_and_back_without_a_restart(tmp_path):
+def test_the_api_server_moves_from_etcd_and_back_without_a_restart(tmp_path):
     path, made = "/api/v1/namespaces/default/configmaps", []
 
     def check_goes_on(name):
@@ -175,7 +175,7 @@ def test_it_moves_from_etcd_and_back_without_a_restart(tmp_path):
 
 
 @pytest.mark.parametrize("version", [None, "3.5.16"])
-def test_the_manuals_steps_with_kubeadm_and_tls(tmp_path, version):
+def test_the_steps_of_the_manual_work_with_kubeadm_and_tls(tmp_path, version):
     """With the older version, kubeadm's check is seen to fail."""
     if os.geteuid():
         pytest.skip("kubeadm checks nothing unless root runs it")

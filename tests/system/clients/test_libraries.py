@@ -64,7 +64,7 @@ def passed(server, libraries, file):
 @pytest.mark.parametrize(
     ("file", "least"), [("etcd3gw/tests/test_etcd3gw.py", 20), ("tests/test_etcd3.py", 60)]
 )
-def test_its_own_tests(libraries, file, least):
+def test_a_librarys_own_tests_pass_with_raftd_as_with_etcd(libraries, file, least):
     expected = passed("etcd", libraries, file)
     assert len(expected) >= least
     assert expected - passed("raftd", libraries, file) <= EXPLAINED.keys()

@@ -54,7 +54,7 @@ def check_goes_on(client, before):
 
 
 @pytest.mark.parametrize("version", SUITES)
-def test_there_and_back(tmp_path, version):
+def test_keys_and_leases_survive_a_move_from_etcd_and_back(tmp_path, version):
     dice = random.Random(version)
     with real_etcd(tmp_path / "old", version) as url, Grpc(url) as client:
         for lease, ttl in LEASES.items():
@@ -90,7 +90,7 @@ def test_there_and_back(tmp_path, version):
         moving.etcdctl(url, "snapshot", "status", tmp_path / "last.db")
 
 
-def test_users_are_named_and_a_kept_lease_expires(tmp_path):
+def test_a_restore_lists_the_users_of_etcd_and_a_kept_lease_expires(tmp_path):
     with real_etcd(tmp_path / "old") as url, Grpc(url) as client:
         for words in ("user add root:secret", "user grant-role root root", "put plain 1"):
             moving.etcdctl(url, *words.split())

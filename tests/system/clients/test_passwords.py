@@ -78,7 +78,7 @@ def set_password(node, name, password):
     moving.run(*command, "--timeout=60", "--password", input=password)
 
 
-def test_a_running_etcdctl_moves_and_the_answers_are_etcds(tmp_path):
+def test_a_running_etcdctl_moves_to_raftd_and_logins_behave_as_in_etcd(tmp_path):
     with ExitStack() as stack:
         cluster = stack.enter_context(with_ports(Cluster(3)))
         url, other = (url_of(cluster[name]) for name in ("node1", "node2"))
@@ -113,7 +113,7 @@ def test_a_running_etcdctl_moves_and_the_answers_are_etcds(tmp_path):
         assert watch.wait(60) != 0
 
 
-def test_aetcd(tmp_path, monkeypatch):
+def test_aetcd_logs_in_and_loses_its_token_when_the_password_changes(tmp_path, monkeypatch):
     (tmp_path / "wanted").write_text(AETCD)
     pip = "-m pip install -q --no-deps --require-hashes --target=. -r wanted"
     subprocess.run([sys.executable, *pip.split()], check=True, cwd=tmp_path)

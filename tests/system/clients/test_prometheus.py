@@ -27,7 +27,7 @@ def programs(request):
     return unpacked(request.param, *PACKAGES[request.param], "prometheus-node-exporter") / "usr/bin"
 
 
-def test_the_rules(programs):
+def test_each_alert_rule_is_tested_and_only_existing_metrics_are_used(programs):
     cases = REPOSITORY / "tests/system/clients/alerts.yml"
     subprocess.run([programs / "promtool", "test", "rules", cases], check=True)
     tested = set(re.findall(r'alertname="(\w+)"', cases.read_text()))

@@ -18,7 +18,7 @@ def codes(node):
     return {each["code"] for each in json.loads(raftctl(CURRENT, node, "doctor"))["findings"]}
 
 
-def test_old_nodes_answer_and_old_jobs_are_judged():
+def test_findings_cover_the_nodes_and_jobs_of_0_1_0b():
     history.require(V0_1_0B)
     with cluster_of(CURRENT, 3) as cluster:
         new, old, third = cluster

@@ -25,7 +25,7 @@ def upgrade(*nodes):
         node.start()
 
 
-def test_a_mixed_cluster_refuses_and_loses_nothing():
+def test_old_and_new_nodes_refuse_each_other_and_lose_no_keys():
     with encrypted(V0_1_0A) as cluster:
         first, second, third = cluster
         wait_for_level(V0_1_0A, first)
@@ -49,7 +49,7 @@ def test_a_mixed_cluster_refuses_and_loses_nothing():
         assert keys_of(third) == keys_of(first) != keys
 
 
-def test_a_new_member_refuses_until_the_others_are_upgraded():
+def test_a_new_member_refuses_the_old_nodes_until_they_are_upgraded():
     with cluster_of(V0_1_0A, 3).start() as cluster:
         write(V0_1_0A, cluster["node1"], Random(3))
         keys = keys_of(cluster["node1"])

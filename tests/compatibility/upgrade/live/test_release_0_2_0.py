@@ -75,7 +75,7 @@ def end_sessions(node):
 
 @needs_namespaces
 @pytest.mark.parametrize("release", [V0_2_0, V0_3_0, *marked_long(V0_4_0, V0_5_0), V0_6_0])
-def test_stored_keys_rights_leases_and_holds_are_used(tmp_path, release):
+def test_upgraded_nodes_use_the_stored_keys_rights_leases_and_holds(tmp_path, release):
     expected = unpack(f"{release}-joined", tmp_path)
     with own_loopback() as wrapper, cluster_of(CURRENT, 3) as cluster:
         first, second, _ = cluster

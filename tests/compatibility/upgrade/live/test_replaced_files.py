@@ -73,7 +73,9 @@ def late_imports(directory, release, modules):
         (V0_4_0, "commands.restart", "services Keys"),
     ],
 )
-def test_a_running_process_finds_all_that_it_loads_later(tmp_path, release, module, expected):
+def test_the_late_imports_of_an_old_process_succeed_after_the_upgrade(
+    tmp_path, release, module, expected
+):
     assert late_imports(tmp_path, release, f"raftctl.{module}") >= set(expected.split())
 
 

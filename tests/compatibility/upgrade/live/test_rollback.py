@@ -48,7 +48,7 @@ def restart_with_tap(cluster, node):
 
 @needs_namespaces
 @pytest.mark.parametrize("earlier", [V0_2_0, *marked_long(V0_3_0, V0_4_0, V0_5_0), V0_6_0])
-def test_a_mixed_cluster_uses_nothing_new_and_can_go_back(earlier):
+def test_a_mixed_cluster_uses_no_new_format_and_can_be_rolled_back(earlier):
     with cluster_of(earlier, 3) as cluster:
         site.form(earlier, cluster)
         site.admit_client(earlier, cluster)

@@ -54,7 +54,7 @@ def wait_for_writes(cluster, programs):
 
 
 @pytest.mark.parametrize("earlier", [V0_1_0B, V0_3_0, *marked_long(V0_4_0, V0_5_0), V0_6_0])
-def test_host_by_host_with_writes_a_watch_and_a_lock(earlier):
+def test_writes_a_watch_and_a_lock_continue_during_a_rolling_upgrade(earlier):
     with encrypted(earlier) as cluster:
         first, second, third = cluster
         programs, options = {}, json.dumps(LOCK_OPTIONS[earlier])

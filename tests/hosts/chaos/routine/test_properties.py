@@ -32,7 +32,7 @@ def test_nothing_runs_on_two_hosts(resource):
 
 
 @pytest.mark.parametrize("after", [{}, {("node1", IP): "restarted"}, {("node2", IP): "b"}])
-def test_a_stop_a_restart_and_a_move_must_be_named(cluster, after):
+def test_a_command_must_report_each_stop_restart_and_move_that_it_causes(cluster, after):
     stopped = properties.interrupted(RUNNING, {("node1", SHOP): "a", **after})
     properties.check_named(stopped, properties.named_in(f"{SHOP} has moved", cluster, "node1"))
     with pytest.raises(Violation, match=f"command: {IP} on node1$"):
