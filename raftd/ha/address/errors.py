@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-OK, FAILED, USAGE, REFUSED = 0, 1, 2, 6
-"""Values of raftd.ha.base.exit_codes.ExitCode, which is slow to import."""
+# These repeat values of raftd.ha.base.exit_codes.ExitCode, which is slow to import.
+OK = 0
+FAILED = 1
+USAGE = 2
+REFUSED = 6
 
 
 class AddressError(Exception):

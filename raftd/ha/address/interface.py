@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import closing, suppress
+from contextlib import closing
 
 from raftd.ha.address.errors import AddressError
 from raftd.ha.address.kernel import Assigned, Kernel
@@ -11,8 +11,11 @@ from raftd.ha.address.records import NamedTuple
 
 
 class Place(NamedTuple):
+    """An address, and where and how it is added on this host."""
+
     ip: Address
     interface: int
+    """The interface index."""
     length: int
     """The prefix length, usually 32 or 128. With that length, outgoing connections keep the host's
     own address as their source."""
@@ -21,22 +24,29 @@ class Place(NamedTuple):
 def choose(wanted: Wanted, kernel: Kernel, option: str = "") -> Place:
     """Return where to add the address on this host. Raises AddressError.
 
-    Errors advise naming an interface with the command-line `option`, or else in the unit name."""
+    The interface is the one that `wanted` names, or else the only one that has a permanent address
+    in the same network. If the choice is not clear, the error advises naming an interface: in the
+    command-line `option` if that is given, and otherwise in the name of the service."""
     ip = wanted.ip
-    own = [each for each in kernel.addresses(ip.version) if not each.is_floating]
-    for each in own:
-        if each.ip == ip:
+    permanent = [address for address in kernel.addresses(ip.version) if not address.is_floating]
+    for address in permanent:
+        if address.ip == ip:
+            interface = _name_of(kernel, address.interface)
             raise AddressError(
-                f"{ip} is already configured on {_name(kernel, each.interface)}: remove it from the"
+                f"{ip} is already configured on {interface}: remove it from the"
                 " network configuration of this host, because it can move to another host"
             )
-    matching = sorted({each.interface for each in own if ip in each.network})
-    index = kernel.index(wanted.interface) if wanted.interface else None
-    if wanted.interface and index is None:
-        raise AddressError(f"this host has no interface {wanted.interface}")
-    if index is None:
-        index = _only(matching, wanted, kernel, option)
-    return Place(ip, index, ip.max_prefixlen if index in matching else wanted.network.prefixlen)
+    in_same_network = sorted({address.interface for address in permanent if ip in address.network})
+    if wanted.interface:
+        index = kernel.index(wanted.interface)
+        if index is None:
+            raise AddressError(f"this host has no interface {wanted.interface}")
+    else:
+        index = _only_interface(in_same_network, wanted, kernel, option)
+    if index in in_same_network:
+        return Place(ip, index, ip.max_prefixlen)
+    # No permanent address provides a route to the network, so the floating address must do so.
+    return Place(ip, index, wanted.network.prefixlen)
 
 
 def hides_permanent_address(place: Place, addresses: list[Assigned]) -> bool:
@@ -44,6 +54,7 @@ def hides_permanent_address(place: Place, addresses: list[Assigned]) -> bool:
 
     `addresses` is in the kernel's order. The source of a connection is the first address in the
     next hop's network (its primary address), or else the interface's first address."""
+    # In the first case, the floating address precedes a permanent address of the same network.
     primaries: dict[Network, Assigned] = {}
     for address in addresses:
         if address.interface != place.interface or address.ip.is_link_local:
@@ -51,12 +62,13 @@ def hides_permanent_address(place: Place, addresses: list[Assigned]) -> bool:
         primary = primaries.setdefault(address.network, address)
         if primary.is_floating and primary.ip == place.ip and not address.is_floating:
             return True
-    is_ahead = False
+    # In the second case, the floating address precedes the first permanent primary address.
+    has_passed_floating = False
     for primary in primaries.values():
         if not primary.is_floating:
-            return is_ahead
+            return has_passed_floating
         if primary.ip == place.ip:
-            is_ahead = True
+            has_passed_floating = True
     return False
 
 
@@ -65,56 +77,73 @@ def problem_with(name: str) -> str:
     try:
         with closing(Kernel()) as kernel:
             place = choose(parse(name), kernel)
-            if (link := kernel.link(place.interface)) is None or not link.is_up:
-                return f"{_name(kernel, place.interface)} is down, and {place.ip} needs it"
+            link = kernel.link(place.interface)
+            if link is None or not link.is_up:
+                return f"{_name_of(kernel, place.interface)} is down, and {place.ip} needs it"
     except AddressError as problem:
         return str(problem)
     except OSError:
-        pass  # the state is unknown; starting the service will reveal any problem
+        pass  # The state is unknown. If there is a problem, starting the service will reveal it.
     return ""
 
 
 def withdraw(name: str) -> None:
-    """Remove the floating address NAME. Raises OSError unless the address is certainly gone."""
+    """Remove the floating address NAME from each interface that has it.
+
+    A permanent address with the same IP stays. Raises OSError unless the floating address is
+    certainly gone."""
     try:
         wanted = parse(name)
     except AddressError:
-        return  # no address can have been added under this name
+        return  # No address can have been added under an invalid name.
     ip = wanted.ip
     with closing(Kernel()) as kernel:
-        for each in kernel.addresses(ip.version):
-            if each.ip == ip and each.is_floating and _may_use(wanted, each.interface, kernel):
-                kernel.remove(ip, each.interface, each.network.prefixlen)
+        for address in kernel.addresses(ip.version):
+            if address.ip != ip or not address.is_floating:
+                continue
+            if _belongs_to_service(wanted, address.interface, kernel):
+                kernel.remove(ip, address.interface, address.network.prefixlen)
 
 
-def _may_use(wanted: Wanted, index: int, kernel: Kernel) -> bool:
-    """Return False if the address on this interface is another service's link-local address."""
-    if wanted.ip.version == 6 and wanted.ip.is_link_local:
-        if wanted.interface:
-            return index == kernel.index(wanted.interface)
-        with suppress(AddressError):
-            return index == choose(wanted, kernel).interface
-    return True
+def _belongs_to_service(wanted: Wanted, index: int, kernel: Kernel) -> bool:
+    """Return whether the floating address on the interface `index` is that of the `wanted` service.
+
+    Two services can have the same link-local IPv6 address on different interfaces. Any other
+    address belongs to only one service."""
+    if wanted.ip.version != 6 or not wanted.ip.is_link_local:
+        return True
+    if wanted.interface:
+        return index == kernel.index(wanted.interface)
+    try:
+        return index == choose(wanted, kernel).interface
+    except AddressError:
+        return True  # The service's interface is unknown, so it may be this one.
 
 
-def _only(matching: list[int], wanted: Wanted, kernel: Kernel, option: str) -> int:
-    unit = f"raftd-address@{wanted.ip}-{wanted.network.prefixlen}"
-    where = f"the command, as in {option} " if option else f"the service name, as in {unit}-"
-    match matching:
-        case [index]:
-            return index
-        case []:
-            raise AddressError(
-                f"no interface of this host has an address in the network of {wanted.ip}. If that"
-                f" is intended, append an interface to {where}eth1"
-            )
-    names = sorted(_name(kernel, index) for index in matching)
+def _only_interface(indexes: list[int], wanted: Wanted, kernel: Kernel, option: str) -> int:
+    """Return the only one of `indexes`, which are the interfaces in the address's network.
+
+    Raises AddressError if there are none or several. `option` is as for `choose`."""
+    if len(indexes) == 1:
+        return indexes[0]
+    # The message continues this example with the name of an interface.
+    if option:
+        where = f"the command, as in {option} "
+    else:
+        where = f"the service name, as in raftd-address@{wanted.ip}-{wanted.network.prefixlen}-"
+    if not indexes:
+        raise AddressError(
+            f"no interface of this host has an address in the network of {wanted.ip}. If that"
+            f" is intended, append an interface to {where}eth1"
+        )
+    names = sorted(_name_of(kernel, index) for index in indexes)
     raise AddressError(
         f"{' and '.join(names)} have addresses in the network of {wanted.ip}: append one of these"
         f" interfaces to {where}{names[0]}"
     )
 
 
-def _name(kernel: Kernel, index: int) -> str:
+def _name_of(kernel: Kernel, index: int) -> str:
+    """Return the name of an interface for a message, even if the interface has disappeared."""
     link = kernel.link(index)
     return link.name if link else f"interface {index}"

@@ -23,7 +23,7 @@ from contextlib import suppress
 from raftd.ha.address.deadline import deadline
 from raftd.ha.address.errors import FAILED, OK, USAGE, AddressError
 from raftd.ha.address.interface import choose, withdraw
-from raftd.ha.address.kernel import Changes, Kernel
+from raftd.ha.address.kernel import Changes, Kernel, Link
 from raftd.ha.address.maintainer import RENEWAL_S, AddressMaintainer
 from raftd.ha.address.name import parse
 from raftd.ha.address.neighbours import Neighbours
@@ -34,16 +34,20 @@ from raftd.memory_lock import lock_memory
 DIRECTORY = "/run/raftd-address"
 _ERROR, _WARNING = "<3>", "<4>"  # journald reads the priority from this prefix: sd-daemon(3)
 _FLUSH_S = 0.5
+"""How long the exiting process waits for its log messages to be written."""
 _WATCHDOG_S = 30
 """The longest timeout of systemd's watchdog, which replaces a frozen process before the kernel
 removes its address. The unit file sets none, because a process of an earlier release may run."""
 _WATCHDOG_LEAD_S = 0.5
+"""systemd's watchdog fires at least this long before the kernel removes the address."""
 
 
 def main(argv: Sequence[str]) -> int:
     """Run the program and return its exit status. The journal receives its standard error."""
     log = Log(2)
-    # Agents of earlier releases call `remove` in their own process, and do not expect a thread.
+    # `keep` must never wait for journald, so it writes through the log's thread. `remove` prints
+    # directly, because agents of earlier releases call it in their own process, and do not expect
+    # a thread.
     write: Callable[[str], None] = log.write if "keep" in argv else _print
     try:
         match argv:
@@ -66,28 +70,35 @@ def main(argv: Sequence[str]) -> int:
 
 
 def _keep(name: str, warn: Callable[[str], None], debug: Callable[[str, str], None]) -> None:
-    """Maintain the address until the process is stopped. Raises AddressError."""
+    """Maintain the address until SIGTERM or an error, and then remove it.
+
+    This never returns. It raises SystemExit after SIGTERM, or else AddressError or OSError."""
     wanted = parse(name)
-    kernel, changes, neighbours = Kernel(), Changes(), Neighbours(wanted.ip)
+    kernel = Kernel()
+    changes = Changes()
+    neighbours = Neighbours(wanted.ip)
     maintainer = AddressMaintainer(
-        lambda: choose(wanted, kernel),
-        kernel,
-        neighbours,
-        warn,
-        lambda: deadline(name) - _now(),
-        debug,
+        choose=lambda: choose(wanted, kernel),
+        kernel=kernel,
+        neighbours=neighbours,
+        warn=warn,
+        time_left=lambda: deadline(name) - _now(),
+        debug=debug,
     )
     if warning := lock_memory():
         warn(warning)
     signal.signal(signal.SIGTERM, _exit_once)
+    # No signal may interrupt the removal in the outer `finally`, so the inner one ignores SIGTERM.
+    # If SIGTERM interrupts the inner `finally` first, `_exit_once` does the same.
     try:
         try:
             _run(name, maintainer, changes, neighbours)
         finally:
             _ignore_sigterm()
-    finally:  # no signal can interrupt this block
-        Kernel().remove(*maintainer.place)  # a new socket: a signal can interrupt a request
-        withdraw(name)  # a killed process may have left the address elsewhere
+    finally:
+        # This needs a new socket, because the signal may have interrupted a request on the old one.
+        Kernel().remove(*maintainer.place)
+        withdraw(name)  # A killed process may have left the address elsewhere.
         _report_conflicts(str(wanted.ip), ())
         debug(f"removed {wanted.ip}: the process is exiting", "")
 
@@ -95,31 +106,67 @@ def _keep(name: str, warn: Callable[[str], None], debug: Callable[[str, str], No
 def _run(
     name: str, maintainer: AddressMaintainer, changes: Changes, neighbours: Neighbours
 ) -> None:
-    """Take turns forever. Nothing here may wait for a disk, systemd or journald."""
-    ip, notifier = str(maintainer.place.ip), Notifier()
-    sources = [changes.fileno(), neighbours.fileno()]
-    reported = notified = events = None
+    """Call the maintainer forever, and report its state to systemd and its conflicts to the agent.
+
+    Nothing here may wait for a disk, systemd or journald, because that could delay the removal of
+    the address at its deadline."""
+    ip = str(maintainer.place.ip)
+    notifier = Notifier()
+    event_sources = [changes.fileno(), neighbours.fileno()]
+    has_events = False
+    notified_state = None
+    reported_conflicts = None
     while True:
-        due = maintainer.turn(now := _now(), has_events=bool(events))
-        link = maintainer.link if maintainer.is_added else None
-        state = (link, maintainer.expires, maintainer.is_added or now // RENEWAL_S)
-        if state != notified:
+        now = _now()
+        next_turn = maintainer.turn(now, has_events=has_events)
+
+        # Each notification also feeds systemd's watchdog, so the state must change regularly.
+        # While the address is added, each renewal changes `expires`. Otherwise `period` changes.
+        if maintainer.is_added:
+            link = maintainer.link
+            period = None
+        else:
+            link = None
+            period = now // RENEWAL_S
+        state = (link, maintainer.expires, period)
+        if state != notified_state:
             if not maintainer.is_added:
                 with suppress(OSError):
-                    withdraw(name)  # also what a killed process has left
-            status = f"is on {link.name}\nREADY=1" if link else "is withdrawn"
-            timeout_us = int(min(_WATCHDOG_S, maintainer.expires - now - _WATCHDOG_LEAD_S) * 1e6)
-            notifier.send(f"STATUS={ip} {status}\nWATCHDOG_USEC={timeout_us}\nWATCHDOG=1")
-            notified = state
-        if (conflicts := sorted(maintainer.conflicts)) != reported:
-            _report_conflicts(ip, reported := conflicts)
-        events, _, _ = select.select(sources, [], [], max(0, due - _now()))
-        if events:
+                    withdraw(name)  # The deadline also applies to what a killed process has left.
+            notifier.send(_notification(ip, link, lifetime_s=maintainer.expires - now))
+            notified_state = state
+
+        conflicts = sorted(maintainer.conflicts)
+        if conflicts != reported_conflicts:
+            _report_conflicts(ip, conflicts)
+            reported_conflicts = conflicts
+
+        timeout_s = max(0, next_turn - _now())
+        readable, _, _ = select.select(event_sources, [], [], timeout_s)
+        has_events = bool(readable)
+        if has_events:
             changes.forget()
 
 
+def _notification(ip: str, link: Link | None, lifetime_s: float) -> str:
+    """Return the sd_notify(3) message that reports the status, and sets and feeds the watchdog.
+
+    `link` is None unless the address is on an interface that is up. `lifetime_s` is the time until
+    the kernel removes the address."""
+    if link is None:
+        lines = [f"STATUS={ip} is withdrawn"]
+    else:
+        lines = [f"STATUS={ip} is on {link.name}", "READY=1"]
+    timeout_s = min(_WATCHDOG_S, lifetime_s - _WATCHDOG_LEAD_S)
+    lines.append(f"WATCHDOG_USEC={int(timeout_s * 1e6)}")
+    lines.append("WATCHDOG=1")
+    return "\n".join(lines)
+
+
 def _exit_once(*_: object) -> None:
-    _ignore_sigterm()  # the agent and systemd may both send it
+    """Handle the first SIGTERM by raising SystemExit, so that `_keep` removes the address."""
+    # The agent and systemd may both send the signal. The second must not interrupt the removal.
+    _ignore_sigterm()
     sys.exit()
 
 
@@ -128,15 +175,20 @@ def _ignore_sigterm() -> None:
 
 
 def _now() -> float:
+    """Return the seconds since boot, including any suspension. Deadlines use the same clock."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 def _report_conflicts(ip: str, conflicts: Sequence[bytes]) -> None:
+    """Write the MAC addresses of the other devices that use `ip` to a file for the agent.
+
+    The file is deleted if there are none. Errors are ignored."""
+    path = f"{DIRECTORY}/{ip}"
     with suppress(OSError):
         if not conflicts:
-            os.unlink(f"{DIRECTORY}/{ip}")  # noqa: PTH108
+            os.unlink(path)  # noqa: PTH108
             return
-        with open(f"{DIRECTORY}/{ip}", "w") as file:  # noqa: PTH123
+        with open(path, "w") as file:  # noqa: PTH123
             file.writelines(f"{mac.hex(':')}\n" for mac in conflicts)
 
 

@@ -16,6 +16,8 @@ Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 
 class Wanted(NamedTuple):
+    """The floating address that the name of a service asks for."""
+
     ip: Address
     network: Network
     interface: str
@@ -28,26 +30,29 @@ def parse(text: str) -> Wanted:
     length, _, interface = rest.partition("/")
     try:
         ip = ipaddress.ip_address(address)
-        network = ipaddress.ip_network(f"{address}/{length}", strict=False) if length else None
+        network = ipaddress.ip_network(f"{address}/{length}", strict=False)
     except ValueError:
-        ip, network = None, None
-    if ip is None or network is None:
-        raise _wrong(
-            f"{_unit(text.replace('/', '-'))}: the name must be an address and the prefix length of"
-            f" its network, as in {_unit('192.0.2.10-24')}"
-        )
+        raise _usage_error(
+            f"{_unit(text)}: the name must be an address and the prefix length of its network, as"
+            f" in {_unit('192.0.2.10/24')}"
+        ) from None
     # Each address has one canonical name. Otherwise two hosts could hold it under different locks.
-    usual = f"{type(ip)(int(ip))}/{network.prefixlen}"
-    if f"{address}/{length}" != usual:
-        raise _wrong(f"use {_unit(usual.replace('/', '-'))} instead of {address}-{length}")
-    if reason := _unusable(ip, network):
-        raise _wrong(f"{ip} is {reason}, so it cannot be a floating address")
+    # The conversion to an integer and back removes the zone of an address such as fe80::1%eth0.
+    ip_without_zone = type(ip)(int(ip))
+    canonical = f"{ip_without_zone}/{network.prefixlen}"
+    if f"{address}/{length}" != canonical:
+        raise _usage_error(f"use {_unit(canonical)} instead of {address}-{length}")
+    if reason := _why_unusable(ip, network):
+        raise _usage_error(f"{ip} is {reason}, so it cannot be a floating address")
+    # systemd has also replaced the dashes in the name of an interface such as br-lan.
     return Wanted(ip, network, interface.replace("/", "-"))
 
 
-def _unusable(ip: Address, network: Network) -> str:
+def _why_unusable(ip: Address, network: Network) -> str:
+    """Return what kind of address `ip` is if it cannot float, and otherwise an empty string."""
     if ip.is_multicast or ip.is_loopback or ip.is_unspecified:
         return "a multicast, loopback or unspecified address"
+    # Networks of one or two addresses, such as a /31, reserve none of them (RFC 3021).
     if network.num_addresses > 2:
         if ip == network.network_address:
             return f"the network address of {network}"
@@ -57,8 +62,9 @@ def _unusable(ip: Address, network: Network) -> str:
 
 
 def _unit(name: str) -> str:
-    return f"raftd-address@{name}"
+    """Return the service for a name such as 192.0.2.10/24, in the form that users type."""
+    return f"raftd-address@{name.replace('/', '-')}"
 
 
-def _wrong(message: str) -> AddressError:
+def _usage_error(message: str) -> AddressError:
     return AddressError(message, USAGE)

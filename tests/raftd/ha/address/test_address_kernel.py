@@ -14,7 +14,7 @@ BEGINNING = """
 import os, select, signal, socket, subprocess, sys, time
 from contextlib import suppress
 from ipaddress import ip_address
-from raftd.ha.address import deadline, interface, kernel, main, neighbours
+from raftd.ha.address import deadline, interface, kernel, main, neighbours, netlink
 host = kernel.Kernel()
 IP, NAME = ip_address("192.0.2.10"), "192.0.2.10/24"
 
@@ -305,7 +305,7 @@ kinds, sizes = set(), []
 
 class Recorded(kernel.socket.socket):
     def send(self, request):
-        kinds.add(kernel._HEADER.unpack_from(request)[1])
+        kinds.add(netlink._HEADER.unpack_from(request)[1])
         super().send(request)
 
     def recv(self, size):
