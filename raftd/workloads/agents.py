@@ -117,17 +117,28 @@ class Report(NamedTuple):
     @property
     def control_of(self) -> dict[str, str]:
         """The control for each floating address that must respond at the moment."""
-        return dict(each.partition(" ")[::2] for each in self.controls if self.phase == RUNNING)
+        if self.phase != RUNNING:
+            return {}
+        return _split_pairs(self.controls, " ")
 
     @property
     def values(self) -> dict[str, str]:
         """The value of each setting in `in_effect`."""
-        return dict(each.partition(" = ")[::2] for each in self.in_effect)
+        return _split_pairs(self.in_effect, " = ")
 
     @property
     def is_busy(self) -> bool:
         """Whether the agent has the lock, but the set is starting, restarting or stopping."""
         return self.phase in _BUSY
+
+
+def _split_pairs(texts: Iterable[str], separator: str) -> dict[str, str]:
+    """Split each text at its first separator into a key and a value."""
+    pairs = {}
+    for text in texts:
+        key, _, value = text.partition(separator)
+        pairs[key] = value
+    return pairs
 
 
 class Change(NamedTuple):
@@ -160,7 +171,8 @@ def busy_since(changes: Iterable[Change]) -> int | None:
     since_ms = None
     ends: dict[str, int] = {}
     for key, time_ms, report in changes:
-        end_ms, ends[key] = ends.get(key), time_ms
+        end_ms = ends.get(key)  # The next change of the same key ended this report's phase.
+        ends[key] = time_ms
         if report.is_busy:
             if since_ms is not None and end_ms is not None and end_ms < since_ms - _HANDOVER_MS:
                 break
@@ -196,19 +208,20 @@ def grace_advice(quoted_unit: str) -> str:
 
 def differences(holder: Report, standby: Report) -> list[str]:
     """Describe how the standby's set and settings differ from the holder's."""
-    found = []
+    phrases = []
     if holder.units and standby.units:
         if missing := sorted(set(holder.units) - set(standby.units)):
-            found.append(f"lacks {', '.join(missing)}")
+            phrases.append(f"lacks {', '.join(missing)}")
         if extra := sorted(set(standby.units) - set(holder.units)):
-            found.append(f"also has {', '.join(extra)}")
+            phrases.append(f"also has {', '.join(extra)}")
+    # A report without a phase is missing, so it says nothing about the fence.
     if holder.phase and standby.phase and bool(holder.fence) != bool(standby.fence):
-        found.append("lacks fence = true" if holder.fence else "also has fence = true")
-    usual = holder.values
-    if others := [
-        f"{name} = {value} instead of {usual[name]}"
-        for name, value in standby.values.items()
-        if usual.get(name, value) != value
-    ]:
-        found.append(f"has {', '.join(others)}")
-    return found
+        phrases.append("lacks fence = true" if holder.fence else "also has fence = true")
+    holder_values = holder.values
+    different_settings = []
+    for name, value in standby.values.items():
+        if name in holder_values and holder_values[name] != value:
+            different_settings.append(f"{name} = {value} instead of {holder_values[name]}")
+    if different_settings:
+        phrases.append(f"has {', '.join(different_settings)}")
+    return phrases

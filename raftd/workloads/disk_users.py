@@ -16,11 +16,12 @@ Any other value counts as AT_START, which is stricter."""
 
 def lacking(wanted: Mapping[str, str], present: Mapping[str, str]) -> list[str]:
     """Return the `wanted` disks that are not `present`, or that would be mounted too late."""
-    return [
-        disk
-        for disk, when in sorted(wanted.items())
-        if disk not in present or present[disk] == ON_DEMAND != when
-    ]
+    disks = []
+    for disk, when in sorted(wanted.items()):
+        is_too_late = present.get(disk) == ON_DEMAND and when != ON_DEMAND
+        if disk not in present or is_too_late:
+            disks.append(disk)
+    return disks
 
 
 def advice(unit: str, disk: str) -> str:

@@ -104,17 +104,29 @@ def choose(
     break their ties, or older and newer agents would pass the lock back and forth indefinitely.
     """
 
-    def trouble(each: Candidate) -> int:
-        if each.status in {Status.BROKEN, Status.CANNOT_START}:
-            return 0 if each.node == wanted else 2
-        if each.status in {Status.UNFIT, Status.PART}:
+    def trouble(candidate: Candidate) -> int:
+        """Return 0 for a host that works, and a higher number the less suitable the host is."""
+        status = candidate.status
+        if status in {Status.BROKEN, Status.CANNOT_START}:
+            return 0 if candidate.node == wanted else 2
+        if status in {Status.UNFIT, Status.PART}:
             return 4
-        return 0 if each.works else 1 if each.status is Status.AILING else 3
+        if status.works:
+            return 0
+        if status is Status.AILING:
+            return 1
+        return 3  # The set has just failed on this host, or cannot be stopped there.
 
-    def standing(each: Candidate) -> tuple[int, bool, bool, bool, int]:
+    def standing(candidate: Candidate) -> tuple[int, bool, bool, bool, int]:
+        """Return the key by which candidates are compared. The first of the lowest is chosen."""
         # Hosts that have failed take turns, or a preferred one would be the only one to try again.
-        rank = order.index(each.node) if each.works and each.node in order else len(order)
-        return trouble(each), each.node in drained, each.node != wanted, each.cannot_start, rank
+        if candidate.works and candidate.node in order:
+            rank = order.index(candidate.node)
+        else:
+            rank = len(order)
+        is_drained = candidate.node in drained
+        is_not_wanted = candidate.node != wanted
+        return trouble(candidate), is_drained, is_not_wanted, candidate.cannot_start, rank
 
     return min(candidates, key=standing, default=None)
 
@@ -160,16 +172,26 @@ def is_only_part(candidates: Sequence[Candidate]) -> bool:
 
 
 def merge_hold(candidates: list[Candidate]) -> list[Candidate]:
-    """Merge the two keys that a host in maintenance mode has in the queue. The status of the
-    agent's key takes precedence, because it is more specific than that of the hold's key."""
-    hold = next((each for each in candidates if each.status is Status.HELD_SILENT), None)
-    if hold is None or hold.node != candidates[0].node:
+    """Merge the two keys that a host in maintenance mode has in the queue into one candidate.
+
+    One key belongs to the hold, and the other to the agent. The status of the agent's key takes
+    precedence, because it is more specific. The queue is unchanged unless that host is first."""
+    holds = [candidate for candidate in candidates if candidate.status is Status.HELD_SILENT]
+    if not holds or holds[0].node != candidates[0].node:
         return candidates
-    own = [each for each in candidates if each.node == hold.node and each is not hold]
-    if own:
-        state = own[0].state if own[0].status.is_held else Status.HELD
-        hold = hold._replace(state=state, lease=own[0].lease)
-    return [hold, *(each for each in candidates if each.node != hold.node)]
+    hold = holds[0]
+    agent_keys = []
+    other_hosts = []
+    for candidate in candidates:
+        if candidate.node != hold.node:
+            other_hosts.append(candidate)
+        elif candidate is not hold:
+            agent_keys.append(candidate)
+    if agent_keys:
+        agent = agent_keys[0]
+        state = agent.state if agent.status.is_held else Status.HELD
+        hold = hold._replace(state=state, lease=agent.lease)
+    return [hold, *other_hosts]
 
 
 R = TypeVar("R", Hold, Move)

@@ -55,12 +55,13 @@ def disks(ctx: click.Context) -> None:
         return
     session = ctx.ensure_object(CommandSession)
     printer = session.printer
-    found = [_as_json(name, disk) for name, disk in survey(session)[0].items()]
-    copies = [(disk, copy) for disk in found for copy in disk["copies"]]
+    disk_by_name, _ = survey(session)
+    listed_disks = [_as_json(name, disk) for name, disk in disk_by_name.items()]
     if session.json:
-        for each in found:
-            printer.json(each)
-    elif found:
+        for disk in listed_disks:
+            printer.json(disk)
+    elif listed_disks:
+        copies = [(disk, copy) for disk in listed_disks for copy in disk["copies"]]
         rows = [_row(disk, copy) for disk, copy in copies]
         printer.lines(table.render(_HEADS, rows, printer.columns, printer.paint))
         hints = (hint for disk, copy in copies for hint in _hints(disk, copy))
@@ -70,38 +71,56 @@ def disks(ctx: click.Context) -> None:
 
 
 def _as_json(name: str, disk: Disk) -> dict[str, Any]:
-    record, copies = disk.record, []
-    for host, address in zip(record.hosts, record.addresses, strict=True):
-        report, listing = disk.reports.get(host, Report()), disk.listing(host)
-        role = "primary" if report.view.primary else "secondary"
-        copy = {
-            "node": host,
-            "address": address,
-            "state": disk.state(host),
-            "description": disk.describe(host),
-            "role": role if host in disk.reports else None,
-            "connected": report.view.is_connected,
-            "frozen": report.view.frozen,
-            "resync_percent": max(0, report.percent) if disk.state(host) == SYNCING else None,
-            "stale_since_ms": record.since_ms if listing.peer and not listing.me else None,
-            "device": report.device or None,
-            "stable_device": report.path or None,
-            "size_bytes": report.size_bytes or None,
-            "problem": report.problem or None,
-            "stalled": report.stalled,
-            "resync_paused": report.resync_paused,
-            "file_system_errors": report.file_system_errors,
-        }
-        copies.append(copy)
+    """Return the JSON object for a disk, from which the table and the hints are also made."""
+    record = disk.record
+    copies = [
+        _copy_as_json(disk, host, address)
+        for host, address in zip(record.hosts, record.addresses, strict=True)
+    ]
     return {"disk": name, "directory": record.directory, "port": record.port, "copies": copies}
 
 
+def _copy_as_json(disk: Disk, host: str, address: str) -> dict[str, Any]:
+    """Return the JSON object for one host's copy."""
+    report = disk.reports.get(host, Report())
+    role = None
+    if host in disk.reports:
+        role = "primary" if report.view.primary else "secondary"
+    state = disk.state(host)
+    resync_percent = max(0, report.percent) if state == SYNCING else None
+    listing = disk.listing(host)
+    is_only_peer_listed = listing.peer and not listing.me
+    stale_since_ms = disk.record.since_ms if is_only_peer_listed else None
+    return {
+        "node": host,
+        "address": address,
+        "state": state,
+        "description": disk.describe(host),
+        "role": role,
+        "connected": report.view.is_connected,
+        "frozen": report.view.frozen,
+        "resync_percent": resync_percent,
+        "stale_since_ms": stale_since_ms,
+        "device": report.device or None,
+        "stable_device": report.path or None,
+        "size_bytes": report.size_bytes or None,
+        "problem": report.problem or None,
+        "stalled": report.stalled,
+        "resync_paused": report.resync_paused,
+        "file_system_errors": report.file_system_errors,
+    }
+
+
 def _row(disk: dict[str, Any], copy: dict[str, Any]) -> list[Cell]:
+    """Return the table row for a copy. Its state is highlighted unless the copy is current."""
     state = f"{SYNCING} {copy['resync_percent']} %" if copy["state"] == SYNCING else copy["state"]
-    size = copy["size_bytes"] and formats.size(copy["size_bytes"])
+    size = formats.size(copy["size_bytes"]) if copy["size_bytes"] else None
     device = copy["stable_device"]
-    texts = disk["disk"], copy["node"], copy["role"], state, size, device, disk["directory"]
-    return [Cell(clean(each or "-"), "bad" if each == state != CURRENT else "") for each in texts]
+    cells = []
+    for text in (disk["disk"], copy["node"], copy["role"], state, size, device, disk["directory"]):
+        style = "bad" if text == state and state != CURRENT else ""
+        cells.append(Cell(clean(text or "-"), style))
+    return cells
 
 
 def _hints(disk: dict[str, Any], copy: dict[str, Any]) -> Iterator[str]:
@@ -225,8 +244,12 @@ def separate(session: CommandSession, name: str, unit: str, yes: bool) -> None:
     the disk for UNIT.
     """
     with _changing(session, name) as (store, _):
-        if not entry(store, elected_name(unit))[1] and entry(store, f"{unit}.target")[1]:
-            unit += ".target"
+        # A name without a suffix means a service, unless only a target of that name has an entry.
+        _, own_entry = entry(store, elected_name(unit))
+        if not own_entry:
+            _, target_entry = entry(store, f"{unit}.target")
+            if target_entry:
+                unit += ".target"
         message = separating.separate(store, elected_name(unit), partial(_confirm, name, yes))
     _print(session, name, message)
 

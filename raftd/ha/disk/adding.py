@@ -109,10 +109,12 @@ def _with_request(old: Record, request: Request, node: str, members: Mapping[str
         message = f'there is no member "{peer}": `raftctl members` lists them'
         raise Failure(message, ExitCode.NOT_FOUND)
     known = dict(zip(old.hosts, old.addresses, strict=True))
-    ips = {
-        host: _resolve(given or known.get(host) or urlsplit(members.get(host, "")).hostname, host)
-        for host, given in sorted({node: request.address, peer: request.peer_address}.items())
-    }
+    requested = {node: request.address, peer: request.peer_address}
+    ips = {}
+    for host in sorted(requested):
+        # The command's option takes precedence over the record, and that over the member's address.
+        address = requested[host] or known.get(host) or urlsplit(members.get(host, "")).hostname
+        ips[host] = _resolve(address, host)
     if ips[node] == ips[peer] or (":" in ips[node]) != (":" in ips[peer]):
         refuse(
             f"DRBD cannot connect {ips[node]} to {ips[peer]}: specify two different addresses of"

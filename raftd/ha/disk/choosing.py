@@ -50,9 +50,12 @@ def use(store: Store, copy: Copy, confirm: Confirm) -> str:
 
 
 def _check_usable(store: Store, copy: Copy, record: Record) -> None:
+    """Refuse to declare this copy current if it has no data, or if the peer's may be better."""
     name, peer = copy.name, copy.peer
     disk, _, members = _survey(store, record)
-    view, listing, theirs = copy.read_view(), disk.listing(copy.node), disk.reports.get(peer)
+    view = copy.read_view()
+    listing = disk.listing(copy.node)
+    theirs = disk.reports.get(peer)
     if not view.has_data:
         refuse(
             f"this copy of {name} has no usable data (DRBD reports {view.disk}): use the copy on"
@@ -60,7 +63,8 @@ def _check_usable(store: Store, copy: Copy, record: Record) -> None:
         )
     if disk.is_current(peer) or (listing.peer and view.is_peer_good):
         refuse(f"{peer} has the current copy of {name}: restore the replication link, and wait")
-    if theirs and theirs.view.has_data and (theirs.view.primary or listing.peer > listing.me):
+    is_only_peer_listed = listing.peer and not listing.me
+    if theirs and theirs.view.has_data and (theirs.view.primary or is_only_peer_listed):
         refuse(f"{peer} has a newer copy of {name}: run this command there")
     if listing.peer and peer in record.copies and members.get(peer) and theirs is None:
         refuse(
@@ -82,7 +86,7 @@ def discard(store: Store, copy: Copy, confirm: Confirm) -> str:
     if copy.read_view().is_connected:
         return f"the copy of {name} on {copy.node} has not diverged, so nothing was discarded"
     confirm(f"All writes to {name} that {copy.node} has and {peer} lacks will be lost.")
-    _check_discardable(store, copy)
+    _check_discardable(store, copy)  # This copy may have become current meanwhile.
     if copy.read_view().link != rules.STANDALONE:
         drbd.disconnect()
     try:
@@ -111,10 +115,12 @@ def _check_discardable(store: Store, copy: Copy) -> None:
 
 def remove(store: Store, confirm: Confirm) -> str:
     """Remove this host's copy, and the record with the last copy. The files stay on the device."""
-    name, copy, record = store.name, copies.find(store.name), store.read()
+    name = store.name
+    copy = copies.find(name)
+    record = store.read()
     disk, node, members = _survey(store, record or Record())
     if copy and record and (record.id != copy.record.id or node not in record.hosts):
-        record = None  # This copy has been replaced.
+        record = None  # This copy has been replaced, so the record is not this host's to change.
     others = [each for each in disk.record.copies if each != node and each in members]
     if copy is None and (record is None or (others and node not in record.copies)):
         message = f"this host has no copy of the disk {name}: `raftctl disks` lists the copies"

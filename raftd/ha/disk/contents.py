@@ -46,35 +46,65 @@ def last_changed(top: str) -> str:
 
 
 def mapped_files(top: str) -> Iterator[tuple[str, str]]:
-    """Yield each file that has a shared mapping, with the process. A container sees another path,
-    and some file systems report another device, so either may match."""
-    pids = {}
+    """Yield each file below `top` that has a shared memory mapping, with a process that maps it.
+
+    A mapping matches a file by its inode, and by either its path or its device. A container sees
+    another path, and some file systems report another device."""
+    pid_of = {}  # The keys are (device, inode) and (path, inode).
     for pid in filter(str.isdecimal, names_in("/proc")):
-        for row in (line.split(maxsplit=5) for line in text_of(f"/proc/{pid}/maps").split("\n")):
-            if len(row) == 6 and row[1].endswith("s"):
-                pids[row[3], int(row[4])] = pids[row[5], int(row[4])] = pid
-    for path, each in walk(top):
-        device = f"{os.major(each.st_dev):02x}:{os.minor(each.st_dev):02x}"
-        if user := pids.get((path, each.st_ino)) or pids.get((device, each.st_ino)):
-            yield path, f"{text_of(f'/proc/{user}/comm').strip()} {user}"
+        for line in text_of(f"/proc/{pid}/maps").split("\n"):
+            columns = line.split(maxsplit=5)
+            if len(columns) != 6:
+                continue
+            _, permissions, _, device, inode, path = columns
+            if permissions.endswith("s"):  # The mapping is shared.
+                pid_of[device, int(inode)] = pid
+                pid_of[path, int(inode)] = pid
+    for path, status in walk(top):
+        device = f"{os.major(status.st_dev):02x}:{os.minor(status.st_dev):02x}"
+        user = pid_of.get((path, status.st_ino)) or pid_of.get((device, status.st_ino))
+        if user:
+            program = text_of(f"/proc/{user}/comm").strip()
+            yield path, f"{program} {user}"
 
 
 def outside_links(copy: Copy, files: Iterable[File]) -> Iterator[tuple[str, str]]:
     """Yield each link to data that is not replicated, with its target, unless it was accepted."""
-    others = (copies.find(each.removesuffix(".json")) for each in names_in(copies.SAVED))
-    harmless = {each.record.directory for each in (copy, *others) if each}
-    accepted = [*map(str.strip, text_of(copy.saved("links")).lstrip("\ufeff").splitlines())]
-    harmless.update(filter(None, accepted))
-    for path, each in files:
-        if stat.S_ISLNK(each.st_mode):
-            with suppress(OSError):
-                target = Path(os.path.realpath(path, strict=True))
-                shown = _readable(str(target))
-                is_data = (target.is_dir() or target.is_file()) and shown not in accepted
-                system = () if target.is_relative_to("/usr/local") else _NOT_DATA
-                if is_data and not any(map(target.is_relative_to, (*harmless, *system))):
-                    yield _readable(path), shown
+    harmless_directories = _replicated_directories(copy)
+    # An editor may have added a byte order mark to the file of accepted targets.
+    accepted_text = text_of(copy.saved("links")).lstrip("\ufeff")
+    accepted = [line.strip() for line in accepted_text.splitlines()]
+    harmless_directories.update(target for target in accepted if target)
+    for path, status in files:
+        if not stat.S_ISLNK(status.st_mode):
+            continue
+        with suppress(OSError):  # A broken link leads to no data.
+            target = Path(os.path.realpath(path, strict=True))
+            shown_target = _readable(str(target))
+            is_data = target.is_dir() or target.is_file()
+            if not is_data or shown_target in accepted or _is_system_path(target):
+                continue
+            if not any(target.is_relative_to(directory) for directory in harmless_directories):
+                yield _readable(path), shown_target
+
+
+def _replicated_directories(copy: Copy) -> set[str]:
+    """Return the mount points of this disk and of all other replicated disks on this host."""
+    directories = {copy.record.directory}
+    for file_name in names_in(copies.SAVED):
+        other = copies.find(file_name.removesuffix(".json"))
+        if other is not None:
+            directories.add(other.record.directory)
+    return directories
+
+
+def _is_system_path(path: Path) -> bool:
+    """Return whether each host has its own file at this path: see _NOT_DATA."""
+    if path.is_relative_to("/usr/local"):
+        return False
+    return any(path.is_relative_to(directory) for directory in _NOT_DATA)
 
 
 def _readable(path: str) -> str:
+    """Return the path, quoted and escaped if it could not be shown or saved as a line."""
     return path if path.isprintable() and not path.endswith(" ") else ascii(path)

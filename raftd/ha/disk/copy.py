@@ -68,8 +68,12 @@ class Copy(NamedTuple):
         if found is None:
             return View()
         state, role, disk, peer_disk, io = found.groups()
-        link = rules.STANDALONE if state == "StandAlone" else rules.CONNECTING
-        link = rules.CONNECTED if state.startswith(_CONNECTED) else link
+        if state.startswith(_CONNECTED):
+            link = rules.CONNECTED
+        elif state == "StandAlone":
+            link = rules.STANDALONE
+        else:
+            link = rules.CONNECTING
         disk = rules.DISKLESS if disk == "Failed" else disk
         return View(link, role == "Primary", disk, peer_disk, io == "s", self.is_marked("intact"))
 

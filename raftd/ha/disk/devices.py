@@ -53,11 +53,18 @@ def check_device(copy: Copy, before: Copy | None, resources: str) -> str:
 
 
 def _advice(copy: Copy) -> str:
-    """Help to find the right device. The rejected one may have anybody's data."""
-    rows = map(str.split, run("lsblk", "--raw", "--noheadings", "--output=PATH,UUID").splitlines())
-    if found := {stable_name(row[0]) for row in rows if row[1:] == [copy.record.id.lower()]}:
+    """Return advice for finding the right device, after one with data was rejected.
+
+    The advice never suggests erasing the rejected device, whose data may belong to anybody."""
+    devices_with_metadata = set()
+    for line in run("lsblk", "--raw", "--noheadings", "--output=PATH,UUID").splitlines():
+        columns = line.split()  # A device without a UUID has only one column.
+        if len(columns) == 2 and columns[1] == copy.record.id.lower():
+            devices_with_metadata.add(stable_name(columns[0]))
+    if devices_with_metadata:
+        names = " and ".join(sorted(devices_with_metadata))
         return (
-            f"the metadata of {copy.name} is on {' and '.join(sorted(found))}. Specify the original"
+            f"the metadata of {copy.name} is on {names}. Specify the original"
             " device, and never a snapshot or a clone of it"
         )
     return "choose an empty device from `lsblk --fs`. Names such as /dev/sda can change at any boot"
@@ -67,8 +74,11 @@ def _exclusive_size(device: str) -> int:
     """Return the size of a block device in bytes. Raises Failure if anything is using it."""
     if not Path(device).is_block_device():
         raise Failure(f"{device} is not a block device: `lsblk` lists them", ExitCode.USAGE)
-    # O_EXCL detects only mounts and other exclusive users. udev opens devices briefly.
-    if users := [each for each in users_of(os.path.realpath(device)) if "udev" not in each]:
+    # O_EXCL below detects only mounts and other exclusive users, so this looks for processes that
+    # have the device open. udev does not count, because it opens devices only briefly.
+    processes = users_of(os.path.realpath(device))
+    users = [process for process in processes if "udev" not in process]
+    if users:
         refuse(f"{device} is in use by {', '.join(users)}: choose an unused device")
     try:
         with os.fdopen(os.open(device, os.O_RDONLY | os.O_EXCL), "rb") as file:

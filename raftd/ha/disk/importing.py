@@ -36,7 +36,8 @@ def create(store: Store, copy: Copy, lock: int, confirm: Confirm) -> str:
             f" and allow TCP port {copy.record.port} between the hosts"
         )
     record = store.read_for(copy)
-    if not (view := copy.read_view()).disk == view.peer_disk == rules.INCONSISTENT:
+    view = copy.read_view()
+    if view.disk != rules.INCONSISTENT or view.peer_disk != rules.INCONSISTENT:
         refuse(not_blank)
     _check_unused(path)
     directory.create(path)
@@ -82,27 +83,42 @@ def _check_unchanged(path: str, fingerprint: int) -> None:
 def _compare(store: Store, copy: Copy) -> tuple[str, str]:
     """Return the sizes of both directories, and a warning if the peer may have the data.
     Both may have files, because installing a database server creates an empty database."""
-    path, peer = copy.record.directory, copy.peer
-    own, end = contents.size_bytes(path), store.clock.now() + _MEASURE_S
-    while (theirs := _size_on_peer(store, copy)) == MEASURING and store.clock.now() < end:
+    peer = copy.peer
+    own_bytes = contents.size_bytes(copy.record.directory)
+    end = store.clock.now() + _MEASURE_S
+    peer_bytes = _size_on_peer(store, copy)
+    while peer_bytes == MEASURING and store.clock.now() < end:
         store.clock.sleep(1)
-    other = size(theirs) if theirs >= 0 else "an amount that raftd-replica has not reported"
-    sizes = f"{size(own)} on this host, and {other} on {peer}"
-    if theirs == MEASURING or theirs > (own and own + min(own / 2 + 65536, _NOISE_BYTES)):
+        peer_bytes = _size_on_peer(store, copy)
+    if peer_bytes >= 0:
+        peer_size = size(peer_bytes)
+    else:
+        peer_size = "an amount that raftd-replica has not reported"
+    sizes = f"{size(own_bytes)} on this host, and {peer_size} on {peer}"
+    # The peer's directory may be slightly larger, unless there is nothing to import here.
+    tolerance_bytes = min(own_bytes / 2 + 65536, _NOISE_BYTES) if own_bytes else 0
+    if peer_bytes == MEASURING or peer_bytes > own_bytes + tolerance_bytes:
         return sizes, f"If {peer} has the service's data, run this command there instead. "
     return sizes, ""
 
 
 def _size_on_peer(store: Store, copy: Copy) -> int:
-    disk = survey(store.session)[0].get(copy.name)
-    report = disk and disk.reports.get(copy.peer)
-    return report.directory_bytes if report else MEASURING
+    """Return the peer's `Report.directory_bytes`, or MEASURING if the peer has no report."""
+    disks, _ = survey(store.session)
+    disk = disks.get(copy.name)
+    if disk is None or copy.peer not in disk.reports:
+        return MEASURING
+    return disk.reports[copy.peer].directory_bytes
 
 
 def _links_warning(links: dict[str, str]) -> str:
-    shown = ", ".join(map(" -> ".join, sorted(links.items())[:_MAX_LINKS]))
+    """Return a warning about links and their targets, or an empty string if there are none."""
+    if not links:
+        return ""
+    first_links = sorted(links.items())[:_MAX_LINKS]
+    shown = ", ".join(f"{link} -> {target}" for link, target in first_links)
     more = f" and {len(links) - _MAX_LINKS} more" if len(links) > _MAX_LINKS else ""
-    return shown and (
+    return (
         f"The data behind these links will not be replicated: {shown}{more}. If the service needs"
         " that data after a failover, move it into the directory first."
     )

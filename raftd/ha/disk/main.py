@@ -26,12 +26,11 @@ _FENCE_S, _RESYNC_S, _PROMOTE_S, _LINKS_S = 8.0, 3.0, 20.0, 5.0
 
 
 def main(words: Sequence[str]) -> int:
+    """Run one action, and return the exit status."""
     actions: dict[str, Callable[[Copy, Clock], None]] = {
-        "fence-peer": lambda copy, clock: _handle(copy, clock, rules.fence_peer, _FENCE_S),
-        "before-resync-source": lambda copy, clock: _handle(
-            copy, clock, rules.before_resync, _RESYNC_S
-        ),
-        "split-brain": lambda copy, _: copy.mark("diverged"),
+        "fence-peer": _fence_peer,
+        "before-resync-source": _before_resync_source,
+        "split-brain": _split_brain,
         "promote": _promote,
         "demote": _demote,
         "replica": _replica,
@@ -65,7 +64,23 @@ def _retry(clock: Clock, seconds: float, attempt: Callable[[], bool]) -> None:
     raise Failure("this copy is not known to be current: run `raftctl disks`")
 
 
+def _fence_peer(copy: Copy, clock: Clock) -> None:
+    """Decide whether this host may continue to write, because DRBD has lost the peer."""
+    _handle(copy, clock, rules.fence_peer, _FENCE_S)
+
+
+def _before_resync_source(copy: Copy, clock: Clock) -> None:
+    """Decide whether DRBD may overwrite the peer's copy with this one."""
+    _handle(copy, clock, rules.before_resync, _RESYNC_S)
+
+
+def _split_brain(copy: Copy, _clock: Clock) -> None:
+    """Record for the replica daemon that DRBD has found the copies to have diverged."""
+    copy.mark("diverged")
+
+
 def _handle(copy: Copy, clock: Clock, rule: rules.Rule, seconds: float) -> None:
+    """Apply the rule for one of DRBD's handlers. Raise Failure unless it allows the action."""
     store = Store.of(copy, clock)
 
     def attempt() -> bool:

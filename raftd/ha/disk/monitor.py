@@ -118,7 +118,10 @@ class Monitor:
         if self._size is not None and self._size.is_done:
             with suppress(OSError):
                 known = self._size.result()
-            self._size, self._size_at = None, now + 20 * (self._clock.now() - self._size_at)
+            # The pause grows with the duration, so that a large directory is rarely measured.
+            duration_s = self._clock.now() - self._size_at
+            self._size = None
+            self._size_at = now + 20 * duration_s
         return known if known >= 0 else MEASURING
 
     def _outside_link(self, copy: Copy, report: Report, *, is_mounted: bool) -> str:

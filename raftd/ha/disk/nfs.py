@@ -49,30 +49,44 @@ def is_running() -> bool:
 
 def _read(*files: str) -> Iterator[Export]:
     """Parse files in the format of exports(5). Paths stay unresolved, because a disk may hang."""
-    text = re.sub(r"(?<!\S)#.*", "", "\n".join(text_of(TOP + each) for each in files))
-    for name, rest in re.findall(r'(?m)^[ \t]*("/[^"]*"|/\S*)(.*)', text.replace("\\\n", " ")):
-        path = re.sub(r"\\([0-7]{3})", lambda m: chr(int(m[1], 8)), name.strip('"'))
-        defaults = re.findall(r"\s-(\S+)", rest)
-        for word in [each for each in rest.split() if each[0] != "-"] or ["*"]:
-            client, _, own = word.rstrip(")").partition("(")
-            options = {*",".join([*defaults, own]).split(",")} - {""}
+    text = "\n".join(text_of(TOP + file) for file in files)
+    text = re.sub(r"(?<!\S)#.*", "", text)  # Remove comments.
+    text = text.replace("\\\n", " ")  # Join continued lines.
+    # A line looks like this: "/srv/my share" -sync,fsid=1 host1(rw) host2
+    for written_path, rest in re.findall(r'(?m)^[ \t]*("/[^"]*"|/\S*)(.*)', text):
+        path = _unescape_octal(written_path.strip('"'))
+        path = path.rstrip("/") or "/"
+        default_options = re.findall(r"\s-(\S+)", rest)
+        clients = [word for word in rest.split() if not word.startswith("-")]
+        for client_with_options in clients or ["*"]:
+            client, _, client_options = client_with_options.rstrip(")").partition("(")
+            all_options = ",".join([*default_options, client_options])
+            options = set(all_options.split(",")) - {""}
             if "v4root" not in options:  # The server generates these for the parents of an export.
-                yield Export(path.rstrip("/") or "/", client, tuple(sorted(options)))
+                yield Export(path, client, tuple(sorted(options)))
+
+
+def _unescape_octal(path: str) -> str:
+    """Replace each backslash and three octal digits with the character that they stand for."""
+    return re.sub(r"\\([0-7]{3})", lambda escape: chr(int(escape[1], 8)), path)
 
 
 def configured() -> list[Export]:
-    names = [each for each in names_in(f"{TOP}/etc/exports.d") if each.endswith(".exports")]
-    return sorted(_read("/etc/exports", *(f"/etc/exports.d/{each}" for each in names)))
+    """Return the exports in /etc/exports and /etc/exports.d, sorted."""
+    names = [name for name in names_in(f"{TOP}/etc/exports.d") if name.endswith(".exports")]
+    files = [f"/etc/exports.d/{name}" for name in names]
+    return sorted(_read("/etc/exports", *files))
 
 
 def exports(copy: Copy) -> list[Export]:
     """Return the configured and the active exports that reach the disk or a bind mount of it."""
-    found = configured()
+    all_exports = configured()
     if is_running():
-        found += _read("/var/lib/nfs/etab", "/proc/net/rpc/nfsd.export/content")
+        all_exports += _read("/var/lib/nfs/etab", "/proc/net/rpc/nfsd.export/content")
     device = f"{DRBD_MAJOR}:{copy.minor}"
-    places = [mount.directory for mount in read_mounts() if mount.device == device]
-    return [each for each in found if any(map(each.reaches, [copy.record.directory, *places]))]
+    directories = [copy.record.directory]
+    directories += [mount.directory for mount in read_mounts() if mount.device == device]
+    return [export for export in all_exports if any(map(export.reaches, directories))]
 
 
 def settings() -> dict[str, str]:

@@ -16,6 +16,8 @@ from raftd.ha.local.files import Files
 from raftd.ha.systemd.unit import disk_of, ip_of
 
 _TRACKER = "nfsdcld.service"
+_SHARED_SETTINGS = ("nfsd.scope", "nfsd.port", "nfsdcld.storagedir")
+"""The settings that must be equal on both hosts."""
 
 
 def review(copy: Copy) -> tuple[str, tuple[str, ...]]:
@@ -27,27 +29,41 @@ def review(copy: Copy) -> tuple[str, tuple[str, ...]]:
         problem = next(_problems(copy, settings), "")
     except Failure as failure:
         return f"the server cannot be checked: {failure}", ()
-    own = [tuple(each) for each in nfs.configured() if each.reaches(copy.record.directory)]
-    shared = [settings.get(each) for each in ("nfsd.scope", "nfsd.port", "nfsdcld.storagedir")]
-    return problem, tuple(f"{zlib.crc32(ascii(each).encode()):x}" for each in (own, shared))
+    directory = copy.record.directory
+    exports = [tuple(export) for export in nfs.configured() if export.reaches(directory)]
+    shared_settings = [settings.get(name) for name in _SHARED_SETTINGS]
+    return problem, (_checksum(exports), _checksum(shared_settings))
+
+
+def _checksum(values: object) -> str:
+    return f"{zlib.crc32(ascii(values).encode()):x}"
 
 
 def _problems(copy: Copy, settings: Mapping[str, str]) -> Iterator[str]:
-    """Yield the deviations. Each check assumes that the earlier ones have passed."""
-    files, state = Files(""), settings.get("nfsdcld.storagedir", "/var/lib/nfs/nfsdcld")
+    """Yield the deviations from the supported setup.
+
+    The caller must take only the first, because each check assumes that the earlier ones passed."""
+    files = Files("")
+    state = settings.get("nfsdcld.storagedir", "/var/lib/nfs/nfsdcld")
     for path, _, options in nfs.exports(copy):
         if "async" in options:
             yield f"{path} is exported with async, which loses acknowledged writes"
         if nfs.is_inside(copy.record.directory, path) or nfs.is_inside(state, path):
             yield f"the export {path} must be a subdirectory of the disk without the server's state"
-        if not {each for each in options if each.startswith("fsid=")} - {"fsid=0", "fsid=root"}:
+        # A fixed fsid keeps file handles valid on both hosts. 0 and "root" denote NFSv4's root.
+        fsid_options = {option for option in options if option.startswith("fsid=")}
+        if not fsid_options - {"fsid=0", "fsid=root"}:
             yield f"the export {path} needs a nonzero fsid"
-    if not (names := {*files.sets_with(copy.mount)} & {*files.sets_with(nfs.SERVER)}):
+    sets_with_disk = set(files.sets_with(copy.mount))
+    sets_with_server = set(files.sets_with(nfs.SERVER))
+    sets_with_both = sets_with_disk & sets_with_server
+    if not sets_with_both:
         yield "nfs-server is not elected together with this disk"
-    units = {each.name for each in files.members(min(names))}
+    elected_unit = min(sets_with_both)
+    units = {member.name for member in files.members(elected_unit)}
     yield from _network_problems(copy, settings, units)
     yield from _lock_problems(settings, state, units)
-    if unit_settings.load(min(names)).check is None:
+    if unit_settings.load(elected_unit).check is None:
         yield "no health check watches the server's threads"
 
 

@@ -21,6 +21,9 @@ from raftd.workloads import disk_rules as rules
 
 _ATTEMPTS = 20
 _AT_STATX_DONT_SYNC = 0x4000
+_STATX_BYTES = 256
+_STATX_DEVICE_OFFSET = 136
+"""The position of stx_dev_major and stx_dev_minor in the result of statx(2)."""
 
 
 def demote(copy: Copy, clock: Clock) -> None:
@@ -78,8 +81,8 @@ def abandon(copy: Copy, kill_set: Callable[[], None]) -> None:
         drbd.setup("resume-io")
 
     steps = {"kill": kill, "disconnect": disconnect, "detach": detach, "resume": resume}
-    for each in rules.ABANDONING:
-        steps[each]()
+    for step in rules.ABANDONING:
+        steps[step]()
 
 
 def kill_users(major: int, minor: int) -> None:
@@ -87,26 +90,33 @@ def kill_users(major: int, minor: int) -> None:
     A process that waits for frozen I/O does not exit yet, but never runs its own code again."""
     import ctypes
 
-    statx, result = ctypes.CDLL(None).statx, ctypes.create_string_buffer(256)
+    statx = ctypes.CDLL(None).statx
+    status = ctypes.create_string_buffer(_STATX_BYTES)
 
     def is_on_device(path: str) -> bool:
         # stat(2) could wait indefinitely for an unrelated network file system.
-        has_failed = statx(-1, path.encode(), _AT_STATX_DONT_SYNC, 0, result)
-        return not has_failed and struct.unpack_from("II", result, 136) == (major, minor)
+        if statx(-1, path.encode(), _AT_STATX_DONT_SYNC, 0, status) != 0:
+            return False
+        return struct.unpack_from("II", status, _STATX_DEVICE_OFFSET) == (major, minor)
 
     def has_open(pid: str) -> bool:
-        links = ["cwd", "root", *(f"fd/{each}" for each in names_in(f"/proc/{pid}/fd"))]
-        return any(is_on_device(f"/proc/{pid}/{each}") for each in links)
+        links = ["cwd", "root"]
+        links += [f"fd/{descriptor}" for descriptor in names_in(f"/proc/{pid}/fd")]
+        return any(is_on_device(f"/proc/{pid}/{link}") for link in links)
 
     def has_mapped(pid: str) -> bool:
         return f" {major:02x}:{minor:02x} " in text_of(f"/proc/{pid}/maps")
 
-    done = {"1", str(os.getpid())}
-    for uses in (has_open, has_mapped):
-        # A user may have forked during the search.
-        while found := [p for p in set(names_in("/proc")) - done if p.isdecimal() and uses(p)]:
-            done.update(found)
-            for pid in found:
+    spared_or_killed = {"1", str(os.getpid())}
+    for uses_disk in (has_open, has_mapped):
+        # A user may have forked during the search, so the search repeats until it finds nothing.
+        while True:
+            candidates = set(names_in("/proc")) - spared_or_killed
+            users = [pid for pid in candidates if pid.isdecimal() and uses_disk(pid)]
+            if not users:
+                break
+            spared_or_killed.update(users)
+            for pid in users:
                 _kill(pid)
 
 

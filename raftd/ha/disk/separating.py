@@ -20,14 +20,17 @@ from raftd.workloads.status import Status
 
 def forget(store: Store) -> None:
     """Delete all entries of the disk."""
-    for each in below(store.session, keys.DISK_USERS):
-        if each.partition("/")[2] == store.name:
-            store.call(f"{KV}.Delete", changes=True, key=wire(f"{keys.DISK_USERS}{each}".encode()))
+    for unit_and_disk in below(store.session, keys.DISK_USERS):
+        _, _, disk = unit_and_disk.partition("/")
+        if disk == store.name:
+            key = wire(f"{keys.DISK_USERS}{unit_and_disk}".encode())
+            store.call(f"{KV}.Delete", changes=True, key=key)
 
 
 def separate(store: Store, unit: str, confirm: Callable[[str], None]) -> str:
     """Delete the entry of one unit, and return a message."""
-    name, (key, item) = store.name, entry(store, unit)
+    name = store.name
+    key, item = entry(store, unit)
     if item is None:
         listing = f"`raftctl kv range {keys.DISK_USERS}` lists the disks of each service"
         raise Failure(f"{unit} does not use a disk named {name}: {listing}", ExitCode.NOT_FOUND)
@@ -35,29 +38,36 @@ def separate(store: Store, unit: str, confirm: Callable[[str], None]) -> str:
     for host in _check_unused(store, unit):
         loss += f" {host} has no running agent: if one starts there with the disk, it undoes this."
     confirm(loss)
-    _check_unused(store, unit)
-    change = {"compare": [{"key": key, "modified": item["modified"]}], "then": [{"delete": key}]}
-    if not store.call(f"{KV}.Txn", changes=True, **change)["succeeded"]:
+    _check_unused(store, unit)  # An agent may have begun to use the disk during the confirmation.
+    entry_is_unchanged = [{"key": key, "modified": item["modified"]}]
+    reply = store.call(
+        f"{KV}.Txn", changes=True, compare=entry_is_unchanged, then=[{"delete": key}]
+    )
+    if not reply["succeeded"]:
         refuse(f"a host has just used {name} for {unit}: check `raftctl units`, and try again")
     return f"{unit} no longer needs the disk {name}, which keeps its data"
 
 
 def _check_unused(store: Store, unit: str) -> list[str]:
     """Refuse if an agent may use the disk. Return the hosts that have a copy but no agent."""
-    name, session = store.name, store.session
-    if f"{Status.PART}{unit}" in below(session, f"{keys.UNITS}{unit_of(name)}/").values():
+    name = store.name
+    session = store.session
+    statuses_in_disk_queue = below(session, f"{keys.UNITS}{unit_of(name)}/").values()
+    if f"{Status.PART}{unit}" in statuses_in_disk_queue:
         refuse(f"{unit} is using {name}: first run `raftctl units remove` for it on each host")
-    queue, reports = units(session).get(unit, []), below(session, keys.AGENTS)
-    for each in queue:
-        key = keys.report_of(unit, each.lease).removeprefix(keys.AGENTS)
+    queue = units(session).get(unit, [])
+    reports = below(session, keys.AGENTS)
+    for agent in queue:
+        key = keys.report_of(unit, agent.lease).removeprefix(keys.AGENTS)
         report = agents.decode(reports.get(key, ""))
         if not report.units:
-            refuse(f"the agent on {each.node} has not reported its set: stop or upgrade it")
+            refuse(f"the agent on {agent.node} has not reported its set: stop or upgrade it")
         if name in report.disks or unit_of(name) in report.units:
             refuse(
-                f"{unit} still needs {name} on {each.node}: run `raftctl units remove` for it"
+                f"{unit} still needs {name} on {agent.node}: run `raftctl units remove` for it"
                 " there, or delete its RequiresMountsFor= and reload systemd"
             )
-    found = survey(session)[0]
-    copies = found[name].record.copies if name in found else ()
-    return sorted(set(copies) - {each.node for each in queue})
+    disks, _ = survey(session)
+    hosts_with_copy = disks[name].record.copies if name in disks else ()
+    hosts_with_agent = {agent.node for agent in queue}
+    return sorted(set(hosts_with_copy) - hosts_with_agent)

@@ -33,6 +33,7 @@ class Store:
         """The cluster's id. It is read again for each connection, because a restore changes it."""
         self._key = wire(f"{DISKS}{name}".encode())
         self._unchanged: dict[str, object] = {}
+        """The condition that the record is still as `read` has last found it."""
 
     @staticmethod
     def of(copy: Copy, clock: Clock) -> Store:
@@ -89,11 +90,16 @@ class Store:
     def decide(self, copy: Copy, rule: Rule) -> tuple[bool, Record]:
         """Apply a rule. Return whether it allows the action, and the resulting record."""
         record = self.read_for(copy)
-        # DRBD's state must be newer than the record.
+        # DRBD's state is read after the record, as disk_rules requires. If the record changes after
+        # it was read, the write below fails, and so does the decision.
         allows, write = rule(record.listing(copy.node, self.cluster), copy.read_view())
         if write is not None:
-            hosts = {copy.node: write.me, copy.peer: write.peer}
-            record = self.write_current(record, *filter(hosts.get, hosts))
+            current_hosts = []
+            if write.me:
+                current_hosts.append(copy.node)
+            if write.peer:
+                current_hosts.append(copy.peer)
+            record = self.write_current(record, *current_hosts)
         return allows, record
 
     def report_key(self, node: str) -> str:

@@ -15,6 +15,7 @@ from raftd.workloads.keys import DISKS, REPLICAS
 def survey(session: Session) -> tuple[dict[str, Disk], dict[str, Any]]:
     """Return all disks, and the cluster's status. Raises Failure."""
     status = session.call(f"{NODE}.GetStatus", {"timeout_ms": 1000})["status"]
-    responding = [each["name"] for each in status["members"] if each["reachable"]]
-    found = disks.decode_all(below(session, DISKS), below(session, REPLICAS))
-    return {n: each.seen_by(status["cluster_id"], responding) for n, each in found.items()}, status
+    responding = [member["name"] for member in status["members"] if member["reachable"]]
+    stored = disks.decode_all(below(session, DISKS), below(session, REPLICAS))
+    seen = {name: disk.seen_by(status["cluster_id"], responding) for name, disk in stored.items()}
+    return seen, status

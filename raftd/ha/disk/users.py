@@ -21,17 +21,27 @@ def record(store: Store, *, promotes: bool = False) -> list[str]:
 
     A caller that `promotes` the disk cannot wait until an agent has noticed a new dependency. The
     saved set of a stopped agent is ignored, because nothing keeps it up to date."""
-    name, files, written = store.name, Files(""), []
-    managed = [each for each in files.elected() if each in files.registered() or Files(each).hold()]
-    saved = [each for each in managed if name in disks_in(files.members(each))]
-    graph = Graph(query, files.hints()) if promotes and managed and not saved else None
-    for unit in managed if graph else saved:
+    name = store.name
+    files = Files("")
+    managed = [unit for unit in files.elected() if unit in files.registered() or Files(unit).hold()]
+    candidates = [unit for unit in managed if name in disks_in(files.members(unit))]
+    graph = None
+    if promotes and managed and not candidates:
+        # No saved set has the disk, so systemd is asked for the current dependencies of each set.
+        graph = Graph(query, files.hints())
+        candidates = managed
+    written = []
+    for unit in candidates:
         key, item = entry(store, unit)
-        # The set must be newer than the entry, or this could undo `separate`.
-        own = disks_in(discover(graph, unit) if graph else files.members(unit))
-        known = {name: from_wire(item["value"]).decode(errors="replace")} if item else {}
-        if name in disk_users.lacking(own, known):
-            store.call(f"{KV}.Put", changes=True, key=key, value=wire(own[name].encode()))
+        # The set is read after the entry. An older set could still have a disk whose entry
+        # `raftctl disks separate` has deleted since, and this function would restore that entry.
+        members = discover(graph, unit) if graph else files.members(unit)
+        disks_of_set = disks_in(members)
+        recorded = {}
+        if item:
+            recorded[name] = from_wire(item["value"]).decode(errors="replace")
+        if name in disk_users.lacking(disks_of_set, recorded):
+            store.call(f"{KV}.Put", changes=True, key=key, value=wire(disks_of_set[name].encode()))
             written.append(unit)
     return written
 

@@ -55,7 +55,8 @@ class Device:
 
         reboot(2) would first shut down all devices, which can hang, and stops the watchdog.
         """
-        with suppress(UnusableWatchdog, OSError):  # exiting would feed the watchdog
+        # An error must not end the process, because closing the device would feed the watchdog.
+        with suppress(UnusableWatchdog, OSError):
             _, is_real = find(self._name, self._top)
             if is_real:
                 overwrite(f"{self._top}/proc/sysrq-trigger", b"b")

@@ -56,18 +56,21 @@ class WatchdogFeeder:
 
         Return False after disarming the watchdog, which happens if `must_end` is set and no fenced
         set is left. Raises UnusableWatchdog, OSError, ValueError."""
-        if must_end:  # first, so that no agent begins to fence after the files were read
+        # This comes first, so that no agent begins to fence a set after the files were read.
+        if must_end:
             self._publish_state(STOPPING)
         deadlines = self._files.deadlines()
         now = self._now()
         left_s = min(deadlines.values(), default=math.inf) - now
-        # Two turns must agree, because one may have read a file while it was being written.
+        # The last resort applies only to a set that was already late in the previous turn. Two
+        # turns must agree, because one may have read a file while it was being written.
         if any(deadlines.get(name, math.inf) - now < _LAST_RESORT_S for name in self.late):
             self._device.reset_host()
-        least = now + GRACE_S + TIMEOUT_S
-        self.late = frozenset(name for name, until in deadlines.items() if until < least)
+        late_before = now + GRACE_S + TIMEOUT_S
+        self.late = frozenset(name for name, until in deadlines.items() if until < late_before)
         shortest_s = self._device.shortest_s
-        if left_s >= GRACE_S + shortest_s:  # only this opens the device, because that feeds it
+        # Opening the device also feeds it, so a new daemon opens it only here, in its first `feed`.
+        if left_s >= GRACE_S + shortest_s:
             self._device.feed(TIMEOUT_S if left_s >= _FULL_TIMEOUT_S else shortest_s)
         if self.late:
             return True

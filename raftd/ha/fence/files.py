@@ -99,9 +99,10 @@ class WatchdogFiles:
         for entry in os.listdir(self._run):
             if entry.endswith(".fence"):
                 with suppress(FileNotFoundError), open(f"{self._run}/{entry}", "rb", 0) as file:
-                    # Twice, because a read during a write may mix digits. An empty file is new.
+                    # A read during a write may mix digits, so the earlier of two reads counts. An
+                    # empty file has just been created, and has no deadline yet.
                     texts = [os.pread(file.fileno(), 20, 0) for _ in range(2)]
-                    times = [int(each) / 1000 for each in texts if each]
+                    times = [int(text) / 1000 for text in texts if text]
                     found[entry.removesuffix(".fence")] = min(times, default=math.inf)
         return found
 
