@@ -43,7 +43,9 @@ def data(host, monkeypatch):
         *((40012921, 40382382, 0), (40382382, 44194360, 6)),
     ],
 )
-def test_a_larger_directory_on_the_peer_needs_yes(raftctl, host, data, own, theirs, status):
+def test_an_import_needs_confirmation_if_the_peers_directory_is_larger(
+    raftctl, host, data, own, theirs, status
+):
     os.truncate(data / "file", int(own))
     report = disks.Report(BLANK, directory_bytes=int(theirs))
     host.put("raftd/replicas/shop/node2", disks.encode(report))

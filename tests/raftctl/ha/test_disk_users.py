@@ -77,7 +77,9 @@ def test_separate_checks_the_agents_again_after_the_confirmation(cluster, store,
 @pytest.mark.parametrize(
     "fault, code", [("lock", 6), ("race", 6), ("node", 3), ("quorum", 4), ("user", 7)]
 )
-def test_separate_keeps_the_entry_in_doubt(raftctl, cluster, daemon, monkeypatch, fault, code):
+def test_separate_keeps_the_entry_if_it_is_in_use_or_the_command_fails(
+    raftctl, cluster, daemon, monkeypatch, fault, code
+):
     if fault == "lock":
         cluster.keys[keys.place_of(DISK, 1)] = f"is part of {APP}"
     elif fault == "race":

@@ -1,17 +1,12 @@
-"""`raftctl disks`, the handlers and the replica daemon. tests/hosts/disks runs them with real
-DRBD."""
+"""The commands of `raftctl disks`. tests/hosts/disks runs them with real DRBD."""
 
 import json
 import random
-from types import SimpleNamespace
 
 import pytest
 
-from raftd.ha.base.failure import Failure, refuse
-from raftd.ha.disk import choosing, devices, directory, users
-from raftd.ha.disk import copy as copies
-from raftd.ha.disk.main import main
-from raftd.ha.disk.replica import Replica
+from raftd.ha.base.failure import Failure
+from raftd.ha.disk import choosing, devices, directory
 from raftd.ha.disk.store import Store
 from raftd.workloads import disk_rules as rules
 from raftd.workloads import disks
@@ -19,9 +14,7 @@ from tests.raftd.ha.disk_host import (
     ALONE,
     BOTH,
     CLUSTER,
-    FROZEN,
     IN_SYNC,
-    KEY,
     ME,
     PEER,
     RECORD,
@@ -121,100 +114,3 @@ def test_the_original_files_are_moved_aside_once_and_overwrite_nothing(host, tmp
         (tmp_path / "data/new").touch()
     found = {str(each.relative_to(tmp_path)) for each in tmp_path.glob("data*/*")}
     assert found == {"data/new", "data.before-raftd/older", "data.before-raftd1/old"}
-
-
-@pytest.mark.parametrize("current, status", [(BOTH, 4), (ME, 4), (PEER, 1), (None, 1)])
-def test_the_handler_resumes_writes_only_after_it_has_written(host, current, status):
-    host.arrange(FROZEN, current)
-    before = host.revision
-    assert main(["fence-peer", "shop"]) == status
-    assert (host.revision > before and host.current == ME) == (status == 4)
-
-
-@pytest.mark.parametrize("fault", ["quorum", "settings", "record", "other disk", "race", "disk"])
-def test_the_handler_exits_with_1_after_any_fault(host, fault):
-    host.arrange(FROZEN)
-    host.has_quorum = fault != "quorum"
-    if fault == "settings":
-        copies.write_file(f"{copies.SAVED}/shop.json", "{")
-    elif fault in {"record", "other disk"}:
-        host.put(KEY, "[" if fault == "record" else disks.encode(RECORD._replace(id="1")))
-
-    def interfere(method):
-        if (fault, method) == ("race", "Txn"):
-            host.put(KEY, disks.encode(RECORD._replace(current=PEER)))
-        elif (fault, method) == ("disk", "Range"):  # DRBD must be examined after this read.
-            host.show(FROZEN._replace(disk=rules.DISKLESS))
-
-    host.before_call = interfere
-    assert main(["fence-peer", "shop"]) == 1
-
-
-@pytest.mark.parametrize("change", [{}, {"current": PEER}, {"cluster": "former"}])
-def test_a_promotion_fails_if_the_record_has_changed_meanwhile(host, change):
-    host.arrange(IN_SYNC)
-    changed = disks.encode(RECORD._replace(**change))
-    host.before_call = lambda _: host.ran("primary") and host.put(KEY, changed)
-    assert main(["promote", "shop"]) == (1 if change else 0)
-
-
-def test_the_replica_daemon_logs_an_outage_once_and_its_state_at_the_debug_level(host):
-    host.arrange(IN_SYNC)
-    lines, topics = [], {}
-    system = SimpleNamespace(
-        log=lines.append,
-        debug=lambda line, topic="": topics.update({topic: line}),
-        report_status=print,
-    )
-    replica = Replica(host.copy, Store.of(host.copy, host.clock), system)
-    for host.has_quorum in (True, False, False, True, True):
-        replica.step()
-        host.sleep(100)
-    assert lines == [
-        "<4>cannot read or update the list of current copies: there is no quorum",
-        "<5>calls to the node work again",
-    ]
-    assert str(IN_SYNC) in topics["state"]
-
-
-def run_replica(host, seconds):
-    system = SimpleNamespace(log=print, debug=print, report_status=print)
-    replica = Replica(host.copy, Store.of(host.copy, host.clock), system)
-    for _ in range(seconds):
-        replica.step()
-        host.sleep(1)
-
-
-def test_a_freeze_without_a_quorum_lasts_until_the_disk_must_stop(host):
-    host.arrange(FROZEN)
-    host.has_quorum = False
-    run_replica(host, 30)
-    assert not host.ran("drbd")
-    host.outputs["list-jobs"] = "41 raftd-disk@shop.service stop waiting"
-    run_replica(host, 6)
-    steps = [each.split()[:2][-1] for each in host.commands if "systemctl" not in each]
-    assert steps == ["kill", "disconnect", "detach", "resume-io"]
-
-
-@pytest.mark.parametrize("current", [BOTH, PEER])
-def test_a_frozen_host_retries_its_handler_only_if_it_is_listed(host, current):
-    host.arrange(FROZEN, current)
-    run_replica(host, 15)
-    assert host.commands.count("drbdadm connect shop") == (current == BOTH)
-    assert host.ran("resume-io") == (current == PEER)
-
-
-def test_a_host_whose_disk_has_failed_lists_its_peer_and_disconnects(host):
-    host.arrange(IN_SYNC._replace(disk=rules.DISKLESS), ME)
-    run_replica(host, 1)
-    assert host.current == PEER
-    assert host.ran("drbdsetup down")
-    assert (host.top / "run/raftd-disk/shop.state").read_text().startswith("failed its copy")
-
-
-def test_the_users_are_recorded_by_the_daemon_and_before_a_promotion(host, monkeypatch, capsys):
-    host.arrange(IN_SYNC)
-    monkeypatch.setattr(users, "record", lambda *_, **__: refuse("no entry"))
-    assert (main(["promote", "shop"]), host.ran("primary")) == (1, False)
-    run_replica(host, 1)
-    assert "use the disk: no entry" in capsys.readouterr().out

@@ -135,7 +135,7 @@ def test_a_demotion_restarts_the_server_only_if_a_flush_is_not_enough(host, reme
     assert host.ran("rpc.nfsd 0") == host.ran("try-restart") == (remedy == "rpc.nfsd 0")
 
 
-def test_threads_do_not_outlive_a_failed_stop(host):
+def test_a_demotion_stops_the_threads_of_a_server_whose_unit_has_failed(host):
     host.show(PRIMARY)
     host.outputs["ActiveState"] = "failed\n"
     release.demote(host.copy, host.clock)
@@ -179,7 +179,7 @@ def test_each_deviation_from_the_recipe_is_reported(host, old, new, text):
         (" -rw,sync,fsid=1 192.0.2.0/24", "/\t192.0.2.0/24(fsid=1,rw,sync)", False),
     ],
 )
-def test_the_identity_covers_only_what_clients_notice(host, old, new, differs):
+def test_the_checksums_of_the_setup_change_only_with_what_clients_notice(host, old, new, differs):
     before = review(host.copy)
     configure(host, old, new)
     assert (review(host.copy) != before) == differs

@@ -20,6 +20,6 @@ CASES = {
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_decision(name):
+def test_a_rule_decides_as_the_model_of_drbd_requires(name):
     rule, listing, view, expected = CASES[name]
     assert rule(listing, view) == expected

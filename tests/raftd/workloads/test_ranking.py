@@ -1,4 +1,4 @@
-"""Who gets the lock: properties of `better` and `should_return`, for seeded random queues."""
+"""`better` and `should_return` choose the right host, for seeded random queues."""
 
 import random
 from types import SimpleNamespace
@@ -36,7 +36,7 @@ def some(rng):
 
 
 def holder_at_rest(queue, wanted, drained, order, old):
-    """Each holder passes the lock on, or forgets the wish, as its agent would."""
+    """Return the final holder. Each holder yields the lock or clears the requested move."""
     for _ in range(4 * len(queue)):
         if queue[0].node in old:
             passes = chosen_by_0_2(queue, wanted, drained) is not queue[0]
@@ -51,7 +51,7 @@ def holder_at_rest(queue, wanted, drained, order, old):
     return None
 
 
-def test_the_lock_comes_to_rest_on_a_good_host_with_any_mix_of_releases():
+def test_the_lock_settles_on_an_eligible_host_with_any_mix_of_releases():
     for seed in range(5000):
         rng = random.Random(seed)
         nodes = rng.sample(NODES, rng.randint(1, 4))
@@ -76,7 +76,7 @@ def test_a_broken_host_tries_again_before_one_that_cannot_start():
     assert services.better([Candidate("c", 3, Status.RUNS, 0), *queue], "a", ()) is None
 
 
-def test_at_most_one_fit_and_better_host_asks_for_a_return():
+def test_only_the_most_preferred_eligible_host_requests_failback():
     asked = 0
     for seed in range(3000):
         rng = random.Random(seed)
@@ -117,11 +117,13 @@ def test_at_most_one_fit_and_better_host_asks_for_a_return():
         (Move("", "a", "has failed"), 9, None),
     ],
 )
-def test_the_last_holder(move, modified, last):
+def test_the_last_holder_is_from_the_newer_key_unless_the_set_failed_or_was_moved(
+    move, modified, last
+):
     service = SimpleNamespace(value=services.encode(move).encode(), modified=modified)
     assert preferences.last_holder(SimpleNamespace(value=b"a", modified=5), service) == last
 
 
 @pytest.mark.parametrize("value", [b"\xff", "[" * 5000, "7", '{"units": 1, "nodes": {}}'])
-def test_a_record_that_makes_no_sense_says_nothing(value):
+def test_an_invalid_record_is_decoded_as_the_defaults(value):
     assert (agents.decode(value), preferences.decode(value)) == (agents.Report(), Preference())

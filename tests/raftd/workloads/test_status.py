@@ -27,7 +27,7 @@ def test_the_stored_texts_never_change():
         assert Status.of(each + "x" * each.endswith(" ")) is each
 
 
-def test_any_text_means_what_it_means_to_an_agent_of_0_3():
+def test_any_text_is_classified_as_an_agent_of_0_3_classifies_it():
     chance = random.Random(1)
     parts = [*STORED.values(), "has failed", "x", " "]
     for _ in range(3000):

@@ -1,4 +1,4 @@
-"""An address's process enforces the lease: real agents, lease files and keepers in virtual time."""
+"""The address process enforces the lease, with real agents and lease files in virtual time."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from raftd.ha.base.plain_files import overwrite
 from raftd.ha.local.files import Files, SavedLease
 from raftd.ha.local.settings import Settings
 from raftd.ha.systemd.unit_set import SetUnit
-from tests.raftd.ha.address.test_address_maintainer import PLACE, Host
+from tests.raftd.ha.address.address_host import PLACE, Host
 from tests.raftd.ha.agent.elections import UNIT, Process, make_world
 from tests.raftd.ha.agent.elections_host import ADDRESS, FakeFiles
 from tests.raftd.ha.agent.steps import hold, resume
@@ -60,7 +60,7 @@ def test_the_deadline_is_half_a_tick_before_the_lease_expires(files, tmp_path):
     assert deadline_in(tmp_path) == math.inf
 
 
-def test_a_hold_has_no_deadline_even_before_it_is_on_disk(files, tmp_path):
+def test_maintenance_mode_has_no_deadline_even_before_it_is_saved_to_disk(files, tmp_path):
     files.mark_held(is_held=True)
     assert deadline_in(tmp_path) == math.inf
     files.save_hold(9)
@@ -72,7 +72,7 @@ def test_a_hold_has_no_deadline_even_before_it_is_on_disk(files, tmp_path):
     assert successor.permits()
 
 
-def test_the_end_of_a_hold_is_synced_until_that_succeeds_once(files, monkeypatch):
+def test_the_end_of_maintenance_mode_is_synced_again_only_after_a_failed_sync(files, monkeypatch):
     files.save_hold(9)
     monkeypatch.setattr("os.fsync", fsync := Mock(side_effect=[OSError("bad sector"), None]))
     with pytest.raises(OSError, match="bad sector"):
@@ -127,7 +127,7 @@ class BothFiles(FakeFiles):
 
 
 class AddressProcess(Host):
-    """Runs a keeper while the machine's address unit is active."""
+    """Runs an AddressMaintainer while the machine's address unit is active."""
 
     def __init__(self, machine, top):
         super().__init__()
@@ -194,7 +194,7 @@ def test_the_address_returns_without_a_failure_if_the_resumed_agent_still_has_th
 
 
 @pytest.mark.long
-def test_a_held_address_stays_without_its_agent_and_has_a_deadline_again_afterwards(two):
+def test_an_address_outlasts_its_agent_only_in_maintenance_mode(two):
     hold(two, "node1")
     two.run(2)
     two["node1"].kill_elect(restart=False)

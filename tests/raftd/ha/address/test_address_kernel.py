@@ -65,7 +65,7 @@ def printed(program, *before):
     return subprocess.check_output(command, text=True).split()
 
 
-def test_only_a_router_says_that_it_is_one():
+def test_an_advertisement_has_the_router_flag_only_if_the_interface_forwards():
     program = """
 for value in "010":
     with open("/proc/sys/net/ipv6/conf/lo/forwarding", "w") as setting:
@@ -76,7 +76,7 @@ for value in "010":
     assert printed(program) == ["0x20", "0xa0", "0x20"]
 
 
-def test_an_old_kernel_loses_the_floating_address_and_keeps_others():
+def test_on_a_kernel_without_marks_only_floating_addresses_are_removed():
     program = """
 kernel._MADE_BY = 999  # an attribute that this kernel ignores, too
 os.system("ip address add 192.0.2.1/24 dev lo")

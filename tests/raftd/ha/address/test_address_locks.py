@@ -15,7 +15,7 @@ def as_in_an_earlier_release(members):
     return tuple(each for each in other_locks(members) if not is_ip_lock(each))
 
 
-def test_an_address_with_two_prefix_lengths_is_on_one_host_and_the_other_says_why(make_world):
+def test_an_address_with_two_prefix_lengths_is_on_one_host_and_the_other_waits(make_world):
     world = make_world("node1", "node2")
     for machine, name in zip(world.machines.values(), (NARROW, WIDE), strict=True):
         machine.elected = name

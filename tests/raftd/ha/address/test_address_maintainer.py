@@ -1,129 +1,21 @@
-"""What keeps a floating address in its interface, in virtual time."""
+"""The maintainer adds, announces, renews and removes a floating address, in virtual time."""
 
 from __future__ import annotations
 
 import math
 import random
-from ipaddress import ip_address, ip_network
 
 import pytest
 
 from raftd.ha.address.errors import AddressError
-from raftd.ha.address.interface import Place
-from raftd.ha.address.kernel import LIFETIME_S, Assigned, Kernel, Link
+from raftd.ha.address.kernel import LIFETIME_S, Link
 from raftd.ha.address.maintainer import (
     GAPS_S,
     LINK_TIMEOUT_S,
     MAX_REMOVALS,
     POLL_S,
-    AddressMaintainer,
 )
-from raftd.ha.address.name import Address
-from raftd.ha.address.neighbours import Neighbours
-
-PLACE = Place(ip_address("192.0.2.10"), 2, 32)
-OWN, OTHER = bytes.fromhex("020000000001"), bytes.fromhex("020000000002")
-UP = Link("eth0", is_up=True, mac=OWN)
-DOWN = UP._replace(is_up=False)
-FLOATING = Assigned(PLACE.ip, ip_network(PLACE.ip), 2, is_floating=True)
-PERMANENT = Assigned(ip_address("192.0.2.1"), ip_network("192.0.2.0/24"), 2, is_floating=False)
-
-
-class Host(Kernel, Neighbours):
-    """A host in its network, with a clock."""
-
-    def __init__(self) -> None:
-        self.now = 1000.0
-        self.state: Link | None = UP
-        self.has_address = False
-        self.refuses: OSError | None = None
-        self.expires = 0.0
-        self.renewals = 0
-        self.order = [PERMANENT, FLOATING]
-        self.moves = 0
-        self.announced: list[float] = []
-        self.claims: set[bytes] = set()
-        self.warnings: list[str] = []
-        self.deadline = math.inf
-        self.stalls_in = ""
-        """The call that takes until after the deadline."""
-        self.maintainer = AddressMaintainer(
-            lambda: PLACE, self, self, self.warnings.append, self.time_left
-        )
-        self.due = self.now
-
-    def run(self, seconds: float) -> None:
-        """Let time pass, with a turn whenever one is due."""
-        end = self.now + seconds
-        while self.due <= end:
-            self.now = max(self.now, self.due)
-            assert not self.has_address or self.now < self.expires
-            self.turn(has_events=False)
-        self.now = end
-
-    def turn(self, *, has_events: bool = True) -> None:
-        """Something has happened."""
-        began = self.now
-        self.due = self.maintainer.turn(began, has_events=has_events)
-        assert self.due > began
-
-    def time_left(self) -> float:
-        return self.deadline - self.now
-
-    def _call(self, name: str) -> None:
-        assert name in {"link", "addresses"} or self.time_left() > 0, f"{name} after the deadline"
-        if name == self.stalls_in:
-            self.now = self.deadline + 1
-
-    def remove(self, ip: Address, index: int, length: int) -> None:
-        assert (ip, index, length) == PLACE
-        self.has_address = False
-
-    def link(self, index: int) -> Link | None:
-        assert index == PLACE.interface
-        self._call("link")
-        return self.state
-
-    def addresses(self, version: int) -> list[Assigned]:
-        self._call("addresses")
-        return self.order
-
-    def move_to_end(self, ip: Address, index: int, length: int, valid_s: int) -> None:
-        self._call("move")
-        self.order.remove(FLOATING)
-        self.order.append(FLOATING)
-        self.moves += 1
-
-    def attach(self, link: Link) -> None:
-        pass
-
-    def macs(self) -> set[bytes]:
-        return {OWN}
-
-    def add(self, ip: Address, index: int, length: int, valid_s: int) -> bool:
-        assert (ip, index, length) == PLACE
-        self._call("add")
-        if self.refuses is not None:
-            raise self.refuses
-        was_missing, self.has_address = not self.has_address, True
-        if was_missing:
-            self.expires = self.now + valid_s
-        return was_missing
-
-    def renew(self, ip: Address, index: int, length: int, valid_s: int) -> None:
-        assert self.has_address
-        self._call("renew")
-        self.expires = self.now + valid_s
-        self.renewals += 1
-
-    def announce(self, link: Link) -> None:
-        assert self.has_address
-        self._call("announce")
-        self.announced.append(self.now - 1000)
-
-    def owners(self) -> set[bytes]:
-        claims, self.claims = self.claims, set()
-        return claims
+from tests.raftd.ha.address.address_host import DOWN, FLOATING, OTHER, OWN, PERMANENT, UP, Host
 
 
 @pytest.fixture
@@ -133,14 +25,14 @@ def host() -> Host:
     return host
 
 
-def test_an_address_is_announced_at_once_then_often_and_later_now_and_then(host: Host) -> None:
+def test_an_address_is_announced_immediately_and_then_at_growing_intervals(host: Host) -> None:
     assert host.announced == [0]
     host.run(70)
     assert host.announced == pytest.approx([0, 0.2, 1, 2, 5, 10, 30, 50, 70])
     assert host.warnings == []
 
 
-def test_an_address_that_was_removed_is_there_again_at_once_and_announced(host: Host) -> None:
+def test_a_removed_address_is_immediately_added_again_and_announced(host: Host) -> None:
     host.run(100)
     host.has_address = False
     host.announced.clear()
@@ -151,7 +43,7 @@ def test_an_address_that_was_removed_is_there_again_at_once_and_announced(host: 
     assert host.warnings == ["192.0.2.10 was removed from eth0, and has been added again"]
 
 
-def test_if_the_address_is_removed_again_and_again_the_process_ends(host: Host) -> None:
+def test_the_maintainer_gives_up_if_another_program_keeps_removing_the_address(host: Host) -> None:
     for _ in range(MAX_REMOVALS):
         host.has_address = False
         host.turn()
@@ -160,7 +52,7 @@ def test_if_the_address_is_removed_again_and_again_the_process_ends(host: Host) 
         host.turn()
 
 
-def test_an_address_that_is_removed_now_and_then_is_always_added_again(host: Host) -> None:
+def test_an_address_that_is_removed_only_occasionally_is_always_added_again(host: Host) -> None:
     for _ in range(3 * MAX_REMOVALS):
         host.run(sum(GAPS_S))
         host.has_address = False
@@ -169,7 +61,7 @@ def test_an_address_that_is_removed_now_and_then_is_always_added_again(host: Hos
 
 
 @pytest.mark.parametrize("state", [DOWN, None])
-def test_an_interface_may_be_down_for_a_moment(host: Host, state: Link | None) -> None:
+def test_an_interface_may_be_down_until_the_link_timeout(host: Host, state: Link | None) -> None:
     host.run(60)
     host.state = state
     host.turn()
@@ -184,7 +76,7 @@ def test_an_interface_may_be_down_for_a_moment(host: Host, state: Link | None) -
         host.run(LINK_TIMEOUT_S)
 
 
-def test_an_interface_that_is_down_at_the_start_is_an_error_at_once() -> None:
+def test_an_interface_that_is_down_at_the_start_is_an_immediate_error() -> None:
     host = Host()
     host.state = DOWN
     with pytest.raises(AddressError, match="eth0 is down"):
@@ -199,7 +91,7 @@ def test_an_interface_that_refuses_the_address_is_an_error() -> None:
         host.turn()
 
 
-def test_another_host_with_the_address_is_reported_once_a_minute_and_contradicted(
+def test_a_conflict_is_logged_and_restarts_the_announcements_once_a_minute(
     host: Host,
 ) -> None:
     host.run(30)
@@ -223,7 +115,7 @@ def test_an_answer_of_another_interface_of_this_host_is_no_conflict(host: Host) 
     assert host.warnings == []
 
 
-def test_a_new_mac_address_is_announced_at_once(host: Host) -> None:
+def test_a_new_mac_address_is_announced_immediately(host: Host) -> None:
     host.run(60)
     host.announced.clear()
     host.state = UP._replace(mac=OTHER)
@@ -231,7 +123,7 @@ def test_a_new_mac_address_is_announced_at_once(host: Host) -> None:
     assert host.announced == [60]
 
 
-def test_another_device_is_a_rival_until_it_has_been_silent_for_a_while(host: Host) -> None:
+def test_a_conflict_is_listed_until_the_other_device_stops_responding(host: Host) -> None:
     for _ in range(3):
         host.claims = {OTHER, OWN}
         host.turn()

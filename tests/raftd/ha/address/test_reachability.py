@@ -11,7 +11,7 @@ FLOATING, OWN = "192.0.2.10", "192.0.2.1"
 PATHS = [set(), {"arp"}, {"arp", PING}, {"arp", 80}, {"arp", 443}, {"arp", PING, 80, 443}]
 
 
-def test_an_address_is_unreachable_only_if_its_control_responds_to_more(monkeypatch):
+def test_a_silent_address_is_unreachable_only_if_its_control_answers_a_probe(monkeypatch):
     passes, sent, prober = {}, [], Prober()
 
     def responding(probes):

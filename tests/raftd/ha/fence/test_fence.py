@@ -1,5 +1,5 @@
-"""The fence keeper with real files, and a FIFO as its watchdog. test_fence_timing.py has its
-rule under delays, and tests/hosts/fence has real drivers."""
+"""The watchdog daemon with real files, and a FIFO as its watchdog. test_fence_timing.py tests its
+timing under delays, and tests/hosts/fence tests real drivers."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def fifo(top):
         yield file
 
 
-def test_the_agent_kills_a_set_when_the_daemon_calls_it_late():
+def test_the_agent_kills_a_set_at_the_time_when_the_daemon_considers_it_late():
     assert FENCE_S == GRACE_S + TIMEOUT_S
 
 
@@ -78,7 +78,7 @@ def test_the_agent_clears_the_record_of_a_reset_only_while_its_set_is_not_fenced
 
 
 @pytest.mark.parametrize("nowayout, words", [("1", "never be disarmed"), ("", "is not in /sys")])
-def test_an_unfit_device_is_refused_before_it_is_opened(top, nowayout, words):
+def test_an_unsuitable_device_is_refused_before_it_is_opened(top, nowayout, words):
     (top / "dev/dog").symlink_to(os.devnull)
     (top / "sys/dev/char/1:3/nowayout").write_text(nowayout)
     with pytest.raises(UnusableWatchdog, match=words):
@@ -141,7 +141,7 @@ def test_only_a_real_watchdog_lets_the_daemon_reset_the_host(top, driver):
         ("sys/class/watchdog/watchdog0/identity", "iTCO_wdt", "belongs to iTCO_wdt"),
     ],
 )
-def test_an_unfit_ipmi_watchdog_is_refused_before_it_is_opened(top, path, text, words):
+def test_an_unsuitable_ipmi_watchdog_is_refused_before_it_is_opened(top, path, text, words):
     def write(path, text):
         (top / path).parent.mkdir(parents=True, exist_ok=True)
         (top / path).write_text(f"{text}\n")
@@ -173,7 +173,9 @@ def test_a_missing_module_is_loaded_and_a_failure_is_explained(top):
 
 
 @pytest.mark.system
-def test_the_process_notes_a_near_reset_and_outlasts_the_fenced_sets(top, fifo, capfd):
+def test_the_daemon_records_an_imminent_reset_and_exits_only_after_the_fenced_sets(
+    top, fifo, capfd
+):
     agent, note = FenceFiles("app.service", str(top)), top / "etc/raftd/elected/app.service.reset"
     program = (
         "import sys, raftd.ha.fence.main as m, tests.support.late_imports as late;"

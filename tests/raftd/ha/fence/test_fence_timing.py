@@ -1,6 +1,6 @@
 """When a host is reset, with devices that fire between one and two timeouts after the last feed.
 
-The real keeper runs in virtual time. One set is fenced, and its lease expires at UNTIL.
+The real WatchdogFeeder runs in virtual time. One set is fenced, and its lease expires at UNTIL.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class Host:
         self.now = chance.uniform(0, TURN_S)
         self.stops_at = self.killed_at = self.freezes_at = math.inf
         self.delay = lambda: 0
-        """How long the keeper is frozen between reading the clock and its next step."""
+        """How long the daemon is frozen between reading the clock and its next step."""
         self._fires_at = math.inf
         self._timeout_s = TIMEOUT_S
 
@@ -105,7 +105,7 @@ def test_the_reset_comes_in_time_after_the_daemon_was_killed():
         assert host.run() < UNTIL, seed
 
 
-def test_a_device_that_counts_once_is_in_time_however_slow_the_daemon_is():
+def test_a_device_that_needs_one_timeout_resets_in_time_however_slow_the_daemon_is():
     for seed in SEEDS:
         host = Host(seed)
         host.countdowns, host.reset_host = 1, lambda: None
