@@ -31,8 +31,10 @@ def test_the_raft_algorithm_is_synchronous():
 
 
 def test_a_running_daemon_imports_no_further_modules() -> None:
-    """An upgrade replaces the modules of running daemons. What they import later would have another
-    version. Only the command line may import later, before it starts a daemon."""
+    """An upgrade replaces the files of running daemons, so a late import would mix two versions.
+
+    Only the command line may import late, before it starts a daemon.
+    """
     late = re.compile(
         r"^[ \t]+((?:import|from) (?:raftd|trio|pynng|msgspec)\b[^#\n]*[^#\s])", re.MULTILINE
     )

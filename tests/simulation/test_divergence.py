@@ -1,4 +1,4 @@
-"""Checks of the state in simulated clusters: nodes find out themselves that one state is wrong."""
+"""Simulated nodes compare their hashes, and detect that one node's state has diverged."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ SEEDS = range(3000, 3012)
 
 @pytest.mark.long
 def test_the_nodes_detect_a_diverged_state() -> None:
-    """pitfalls 27, 90, 91: by the checks alone. The simulation itself compares nothing here."""
+    """pitfalls 27, 90, 91: the simulation's own comparisons of states are disabled here."""
     assert any("diverged from the cluster's" in _spoiled(seed) for seed in SEEDS)
 
 

@@ -1,4 +1,4 @@
-"""Deliberate bugs are caught: so the simulation can find bugs of these kinds."""
+"""The simulation catches deliberate bugs, which shows that it can find real bugs of these kinds."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.xdist_group("simulation")  # seeds without a bug are ru
 @pytest.mark.long
 @pytest.mark.parametrize("bug", mutations.every(), ids=lambda bug: bug.name)
 def test_the_simulation_catches_each_mutation(bug: Mutation) -> None:
-    """By the seed written down for it, or within so many others."""
+    """A mutation without a story must fail its known seed, or one of a few other seeds."""
     caught = mutations.hunt(bug)
     assert caught is not None, f"{mutations.LIMIT} seeds do not notice: {bug.text}"
 

@@ -46,7 +46,7 @@ def test_stories(name: str) -> None:
 
 @pytest.mark.long
 def test_every_kind_of_fault_has_happened() -> None:
-    """In the seeds above: else they test less than they say."""
+    """Otherwise, the seeds above would test less than they claim."""
     faults = Counter()
     for seed in range(BATCH * BATCHES):
         faults.update(known_run(seed).faults)
@@ -67,7 +67,7 @@ def test_every_kind_of_fault_has_happened() -> None:
 
 @pytest.mark.system
 def test_the_same_seed_produces_the_same_run() -> None:
-    """Also in another interpreter, with another order of sets."""
+    """This also holds in another interpreter, in which sets have another order."""
     seeds = (1001, 1002, 1003)
     here = [run_seed(seed).digest for seed in seeds]
     assert run_seed(seeds[0]).digest == here[0]

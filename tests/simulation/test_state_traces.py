@@ -113,7 +113,7 @@ def test_a_trace_with_a_changed_number_is_refused(what: str) -> None:
     "name", ["BecomeCandidate", "BecomeLeader", "Ready", "ReceiveRequestVoteResponse", "Commit"]
 )
 def test_a_trace_with_a_missing_event_is_refused(name: str) -> None:
-    """Not each one: some change nothing that later events build on."""
+    """One refusal in five removals is enough, because some events have no visible effect."""
     lines = list(traced(EVENTFUL))
     events = [n for n, line in enumerate(lines) if n > 33 and b'"%s"' % name.encode() in line]
     assert any(is_refused(lines[:number] + lines[number + 1 :]) for number in events[:5])

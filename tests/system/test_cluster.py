@@ -1,4 +1,4 @@
-"""Real processes: election, replication, crashes, pauses, restarts."""
+"""Clusters of real processes elect, replicate, and survive crashes, freezes and restarts."""
 
 from __future__ import annotations
 
@@ -117,7 +117,9 @@ def test_reads_resume_after_a_kill_without_any_write() -> None:
 
 
 def test_a_frozen_leader_serves_no_stale_read_when_it_resumes() -> None:
-    """pitfall 80, 83: it still thinks that it leads, and must ask the others before it answers."""
+    """pitfall 80, 83: the old leader still believes that it leads, so it must confirm its
+    leadership before it responds.
+    """
     recorder = Recorder()
     with Cluster(3).start() as cluster:
         with Load(list(cluster), recorder=recorder) as load:
@@ -138,7 +140,9 @@ def test_a_frozen_leader_serves_no_stale_read_when_it_resumes() -> None:
 
 
 def test_a_read_that_waited_in_a_frozen_leader_is_not_stale() -> None:
-    """pitfall 80, 81, 83: the read is in its socket before it notices that time has passed."""
+    """pitfall 80, 81, 83: the read reaches the leader's socket before the leader notices that time
+    has passed.
+    """
     with Cluster(3).start() as cluster, contextlib.ExitStack() as connections:
         old = cluster.wait_for_leader()
         cluster.wait_until_writable(old, "a", "old")

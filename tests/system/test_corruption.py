@@ -1,4 +1,4 @@
-"""Damaged files: what a crash explains is repaired, and everything else is refused."""
+"""A node repairs an incomplete write after a crash, and refuses to start with other corruption."""
 
 from __future__ import annotations
 

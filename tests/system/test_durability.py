@@ -1,4 +1,4 @@
-"""Messages confirm only what is on disk, and a failure of the disk ends the process."""
+"""Messages confirm only what is on disk, and a node exits if its disk fails."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ SP_LENGTH_AND_ID = 8 + 4
 
 
 def test_a_write_is_acknowledged_after_its_sync() -> None:
-    """pitfall 2, 38, 64: fdatasync for the entry returns before the answer is sent."""
+    """pitfall 2, 38, 64: fdatasync for the entry returns before the response is sent."""
     require_strace()
     with Cluster(1).start() as cluster:
         node = cluster["node1"]
@@ -114,7 +114,7 @@ def test_a_node_exits_after_a_failed_sync_and_never_retries_it() -> None:
 
 
 def test_a_node_exits_after_a_failed_write() -> None:
-    """pitfall 65: this is also true for a write, and on a follower. The other nodes continue."""
+    """pitfall 65: the write fails on a follower, and the other nodes continue."""
     require_strace()
     with Cluster(3).start() as cluster:
         leader = cluster.wait_for_leader()

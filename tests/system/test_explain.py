@@ -1,4 +1,4 @@
-"""`raftctl explain` names the fault that real nodes were given."""
+"""`raftctl explain` identifies the fault that the test has injected into real nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A full disk: another node leads, the status reports it, and it ends when there is space again."""
+"""A node with a full disk reports it, gives up leadership, and recovers when space is freed."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def _has_disk_finding(node: Node) -> bool:
 
 
 def test_a_follower_that_starts_on_a_full_disk_reports_it_and_recovers() -> None:
-    """pitfall 67: it either starts or ends, and reports the problem. With space, it works."""
+    """pitfall 67: the node either starts or exits, and reports the problem in both cases."""
     with small_cluster("tmpfs") as cluster:
         leader = cluster.wait_for_leader()
         follower = cluster.others(leader)[0]

@@ -31,7 +31,7 @@ SOME_MORE = 48 << 20
 
 
 def test_a_node_survives_hostile_bytes_on_the_peer_port() -> None:
-    """pitfall 13, 74, 77: the daemon keeps running, needs little memory, and answers."""
+    """pitfall 13, 74, 77: the node keeps running and responding, and needs little memory."""
     dice = random.Random(11)
     with Cluster(3, **STEADY).start() as cluster, undisturbed(cluster) as leader:
         cluster.wait_until_writable(leader, "a", "1")
@@ -48,8 +48,10 @@ def test_a_node_survives_hostile_bytes_on_the_peer_port() -> None:
 @needs_openssl
 @pytest.mark.parametrize("scheme", ["tcp", "tls+tcp"])
 def test_a_node_survives_more_idle_connections_than_it_may_open_files(scheme: str) -> None:
-    """pitfall 74: the strangers send nothing, half a handshake, or only a handshake. The member
-    keeps working, can open files for its log, and others can connect to it."""
+    """pitfall 74: the connections send nothing, half a handshake, or only a handshake.
+
+    The node keeps working, can open files for its log, and accepts connections from other members.
+    """
     addresses = {f"node{n}": f"{scheme}://127.0.0.1:{free_port()}" for n in (1, 2, 3)}
     limits = {"entry_bytes": 64 << 10, "append_bytes": 64 << 10, "segment_bytes": 256 << 10}
     with Cluster(3, addresses=addresses, limits=limits) as cluster:

@@ -10,8 +10,10 @@ from tests.support.waiting import wait_until
 
 
 def test_a_wiped_node_under_its_old_name_is_refused_and_both_sides_report_it() -> None:
-    """pitfall 7, 9: also without traffic. It neither votes nor acknowledges. With its old disk, it
-    works again."""
+    """pitfall 7, 9: the node is refused even without client traffic.
+
+    It neither votes nor acknowledges entries. With its old disk, it works again.
+    """
     with Cluster(3).start() as cluster:
         leader = cluster.wait_for_leader()
         wiped, other = cluster.others(leader)

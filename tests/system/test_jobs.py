@@ -1,4 +1,4 @@
-"""`raftctl once` with real daemons: of all that ask at the same moment, one runs the job."""
+"""`raftctl once` with real daemons: exactly one of several concurrent callers runs the job."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rare paths import nothing. All other tests of real nodes check that for their own paths."""
+"""Rare code paths import no module. All other tests of real nodes check their own paths."""
 
 import signal
 import subprocess

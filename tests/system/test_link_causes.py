@@ -1,4 +1,4 @@
-"""A finding names the cause that a node has seen, and the next command has all that is known."""
+"""A finding reports the cause that a node has observed, and a complete command to run next."""
 
 import json
 import shutil
@@ -113,7 +113,9 @@ def test_a_new_host_gets_all_settings_that_must_be_equal():
 
 
 def test_a_leader_with_a_wrong_clock_invalidates_no_join_token():
-    """It also takes its key for old, and a new key would not be the one that the token names."""
+    """The wrong clock also makes the leader's key look due for renewal, and a new key would not
+    match the token.
+    """
     with Cluster(3, **STEADY) as cluster:
         site.form(CURRENT, cluster)
         first = cluster["node1"]

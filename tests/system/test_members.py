@@ -55,7 +55,7 @@ def test_a_name_is_used_again_after_a_wipe_under_load() -> None:
 
 
 def test_the_leader_is_removed_again_and_again_under_load() -> None:
-    """pitfall 47: no entry is lost on its way, and there is always a new leader."""
+    """pitfall 47: no entry is lost, and the remaining members always elect a new leader."""
     recorder = Recorder()
     with Cluster(5).start() as cluster:
         live = list(cluster)
@@ -73,8 +73,7 @@ def test_the_leader_is_removed_again_and_again_under_load() -> None:
 
 
 def test_a_member_that_was_frozen_during_its_removal_learns_of_it() -> None:
-    """pitfalls 18, 44 and 49: node3 is paused while two others are added and it is removed. When it
-    continues, it learns that."""
+    """pitfalls 18, 44 and 49: two other members are also added while the follower is frozen."""
     with Cluster(3).start() as cluster:
         leader = cluster.wait_for_leader()
         away = cluster.others(leader)[0]
@@ -95,8 +94,10 @@ def test_a_member_that_was_frozen_during_its_removal_learns_of_it() -> None:
 
 
 def test_a_partitioned_leader_is_removed_by_the_others() -> None:
-    """pitfalls 18, 47 and 48: the old leader continues for a moment, but cannot commit anything. It
-    is removed meanwhile. When the network works again, it learns that."""
+    """pitfalls 18, 47 and 48: the old leader continues for a moment, but cannot commit anything.
+
+    It learns of its removal when the partition heals.
+    """
     recorder = Recorder()
     with partitionable_cluster() as (cluster, network):
         live = list(cluster)

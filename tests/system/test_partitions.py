@@ -19,7 +19,7 @@ KEYS = [f"key{number}" for number in range(4)]
 
 
 def test_an_isolated_leader_neither_reads_nor_writes_and_converges_after_healing() -> None:
-    """pitfall 18, 48, 80: the majority continues. The old leader must ask others, and cannot."""
+    """pitfall 18, 48, 80: the majority continues, and the old leader cannot reach a quorum."""
     recorder = Recorder()
     with partitionable_cluster() as (cluster, network):
         with Load(list(cluster), recorder=recorder) as load:
@@ -55,7 +55,7 @@ def test_an_isolated_leader_neither_reads_nor_writes_and_converges_after_healing
 
 
 def test_isolated_follower_keeps_its_term_and_comes_back() -> None:
-    """pitfall 18: although it has asked for votes again and again meanwhile."""
+    """pitfall 18: the term stays the same although the follower repeatedly asks for pre-votes."""
     with partitionable_cluster() as (cluster, network):
         leader = cluster.wait_for_leader()
         follower = cluster.others(leader)[0]
@@ -104,7 +104,7 @@ def test_writes_continue_during_a_partition_between_two_followers() -> None:
 
 
 def test_a_write_is_acknowledged_although_its_node_catches_up_by_a_snapshot() -> None:
-    """The entry waits in the sockets of paused followers, and then their leader is cut off."""
+    """The entry waits in the sockets of frozen followers, and then their leader is partitioned."""
     limits = {
         "segment_bytes": 2 << 20,
         "snapshot_log_bytes": 4 << 20,

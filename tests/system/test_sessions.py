@@ -1,4 +1,4 @@
-"""Sessions of programs while daemons are restarted and hosts are cut off."""
+"""Sessions of programs while nodes are restarted and hosts are partitioned."""
 
 from __future__ import annotations
 

@@ -33,7 +33,7 @@ def test_a_leader_transfers_leadership_before_it_exits(number: signal.Signals) -
 
 
 def test_followers_candidates_and_single_nodes_exit_on_sigterm() -> None:
-    """pitfall 58, 97: the status is 0 in every role. The test above covers the leader."""
+    """pitfall 58, 97: the exit status is 0 in every role. The test above covers the leader."""
     with Cluster(3).start() as cluster:
         leader = cluster.wait_for_leader()
         follower, other = cluster.others(leader)
@@ -53,7 +53,7 @@ def test_followers_candidates_and_single_nodes_exit_on_sigterm() -> None:
 
 
 def test_a_node_exits_on_sigterm_right_after_its_start() -> None:
-    """pitfall 97: its peers are away, and the first election has not even begun."""
+    """pitfall 97: the other nodes are down, and the first election has not yet begun."""
     with Cluster(3) as cluster:
         node = cluster["node1"]
         for _ in range(3):

@@ -1,4 +1,4 @@
-"""The state of real nodes: one that differs, saved snapshots, and a node that is far behind."""
+"""The state of real nodes: divergence, saved snapshots, and a node that is far behind."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ def test_a_node_that_is_far_behind_catches_up_by_a_snapshot() -> None:
 
 
 def test_a_node_exits_cleanly_while_it_takes_a_snapshot() -> None:
-    """pitfall 58, 60: the node ends in time, and its next start removes the incomplete snapshot."""
+    """pitfall 58, 60: the node exits in time, and its next start removes the partial snapshot."""
     with Cluster(1).start() as cluster:
         node = cluster["node1"]
         fill(node, 60, size=500_000)

@@ -39,7 +39,7 @@ def test_the_specification_allows_the_trace_of_a_real_cluster(tmp_path: Path) ->
 
 
 def test_no_trace_is_written_by_default(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The variable replaces the setting. With neither of them, there is no file."""
+    """A node writes a trace only if the setting or the environment variable asks for one."""
     with Cluster(1) as cluster:
         cluster.start()
         assert not list(cluster.directory.rglob("*.ndjson"))

@@ -80,7 +80,7 @@ def test_a_node_without_its_certificates_exits_with_the_reason() -> None:
 
 
 def test_renewed_certificates_need_no_restart() -> None:
-    """Unusable ones are refused, and the node keeps the old ones."""
+    """If the new certificate is unusable, the node refuses it and keeps the old certificate."""
     with Cluster(3, addresses=encrypted()) as cluster:
         place = issue(cluster)
         cluster.start()

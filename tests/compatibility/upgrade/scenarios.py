@@ -286,13 +286,13 @@ def young(release, cluster, random):
 
 
 def skipped(_, cluster, random):
-    """The second release has skipped the commands of the first, and has served clients."""
+    """The second release of 0.1.0 has skipped the commands of the first, and has served clients."""
     lost = _live(V0_1_0A, cluster, random, checks=False)
     return {"keys": _live(V0_1_0B, cluster, random, checks=True), "skipped": lost}
 
 
 def refused(_, cluster, random):
-    """The second release has replaced the state of the first, and then stopped at its check."""
+    """The second release of 0.1.0 has replaced the state of the first, and exited at its check."""
     keys = _live(V0_1_0A, cluster, random, checks=True)
     install(V0_1_0B, *cluster)
     cluster["node1"].start()
@@ -301,7 +301,7 @@ def refused(_, cluster, random):
 
 
 def returned(_, cluster, random):
-    """The administrator saw that the second release had no keys, and went back to the first."""
+    """The second release of 0.1.0 showed no keys, so the administrator rolled back to the first."""
     _live(V0_1_0A, cluster, random, checks=False)
     _live(V0_1_0B, cluster, random, checks=False)
     return {"keys": _live(V0_1_0A, cluster, random, checks=True)}

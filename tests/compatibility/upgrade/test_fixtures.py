@@ -1,4 +1,4 @@
-"""Data directories and backups that the earlier releases wrote: scenarios.py says how."""
+"""The data directories and backups of earlier releases still work (see scenarios.py)."""
 
 import errno
 import itertools
@@ -68,7 +68,7 @@ async def test_all_nodes_end_with_the_same_keys_and_hashes(autojump_clock, tmp_p
 
 
 async def test_the_incomplete_history_of_0_1_0a_is_reported_as_trimmed(autojump_clock, tmp_path):
-    """A key was deleted after the last put, and no event says so."""
+    """A key was deleted after the last put, but the history has no event for that deletion."""
     last_put = max(revision for *_, revision in unpack(f"{V0_1_0A}-young", tmp_path)["keys"])
     async with upgraded(tmp_path, ["node1"]) as cluster:
         host = cluster["node1"]

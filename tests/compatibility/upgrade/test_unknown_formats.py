@@ -1,4 +1,4 @@
-"""What a later raftd may have written ends the daemon with status 65, and stays as it is."""
+"""A node exits with status 65 if it finds data of a later release, and leaves it unchanged."""
 
 import shutil
 import sqlite3

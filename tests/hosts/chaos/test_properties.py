@@ -1,4 +1,4 @@
-"""The chaos test excuses only what the manual does."""
+"""The chaos test excuses only the behavior that the manual documents."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A short chaos test meets every trouble."""
+"""Even a short chaos test includes every action in TROUBLES."""
 
 from itertools import islice
 

@@ -1,4 +1,4 @@
-"""A node waits only for its own network. All that takes locks waits for the whole network."""
+"""At boot, a node waits only for its own network, and lock holders wait for the whole network."""
 
 import pytest
 

@@ -4,6 +4,7 @@ import sys
 
 import pytest
 
+from tests.compatibility.upgrade.history import V0_5_0
 from tests.hosts.package import earlier
 from tests.hosts.package.hosts import tokens_in
 
@@ -42,7 +43,7 @@ def test_a_client_connects_to_an_address_that_no_setting_names(host, tmp_path):
 @pytest.mark.long
 def test_the_ca_bundle_file_appears_with_an_upgrade_and_stays_until_a_purge(machine, shared):
     host, read = machine, "runuser -u nobody -- cat /var/lib/raftd-ca/node1.pem"
-    (shared / "0.5.0.deb").write_bytes(earlier.package_of("1f094ba").read_bytes())
+    (shared / "0.5.0.deb").write_bytes(earlier.package_of(V0_5_0).read_bytes())
     host.sh("dpkg -i /shared/0.5.0.deb")
     host.write("/etc/raftd/node1.toml", CONFIGURATION)
     host.sh("systemctl start raftd@node1")

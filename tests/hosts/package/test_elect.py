@@ -66,7 +66,7 @@ def test_the_agent_of_an_enabled_or_missing_unit_fails_with_the_reason(host: Mac
 
 
 def test_a_unit_keeps_its_lock_when_it_is_restarted_or_its_agent_is_killed(host: Machine) -> None:
-    """It ran already when raftd-elect was started."""
+    """The unit is already running when its agent starts."""
     install(host)
     host.run("systemctl", "start", "app", "raftd@node1")
     host.until("raftctl status")

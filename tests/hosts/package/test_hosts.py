@@ -1,4 +1,4 @@
-"""Three hosts form a cluster. Then one is cut off, loses power, or reboots."""
+"""Three hosts form a cluster. Then one host is partitioned, loses power, or reboots."""
 
 from __future__ import annotations
 

@@ -35,7 +35,7 @@ def both(host: Machine) -> Machine:
 
 
 def test_programs_reach_the_node_on_their_host(both: Machine) -> None:
-    """The clients of Debian's own Python and anyio, without the packages that the daemon needs."""
+    """The clients use Debian's own Python and anyio, without the dependencies of the daemon."""
     assert both.run("python3", "-c", SYNCHRONOUS).stdout == "blue\n"
     assert both.run("python3", "-c", ASYNCHRONOUS).stdout == "green\n"
     loaded = both.out(

@@ -1,9 +1,10 @@
-"""What would keep a node or a set from coming back is reported before the restart or reboot."""
+"""Faults that would prevent the next start of a node or set are reported before it is stopped."""
 
 import re
 
 import pytest
 
+from tests.compatibility.upgrade.history import V0_5_0
 from tests.hosts.package.elected import ELECT, RUNS, drop_in, enable, install
 from tests.hosts.package.hosts import tokens_in
 from tests.hosts.package.pages import DOCS, section_of
@@ -45,7 +46,7 @@ def test_a_node_that_would_not_come_back_is_not_stopped(three_hosts):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("old_hosts", ["1f094ba"], indirect=True)
+@pytest.mark.parametrize("old_hosts", [V0_5_0], indirect=True)
 def test_a_node_of_0_5_that_would_not_come_back_is_not_stopped(old_hosts):
     host = old_hosts["node2"]
     host.sh("dpkg -i /shared/raftd.deb; chmod 600 /etc/raftd/node2.toml")

@@ -95,7 +95,7 @@ def test_a_killed_node_is_restarted_and_keeps_its_data(host: Machine) -> None:
 
 
 def test_a_lock_outlives_a_restart_of_the_service(host: Machine) -> None:
-    """The holder is another user than raftd's, and restarts raftd itself."""
+    """The holder of the lock runs as another user than raftd."""
     host.run("useradd", "--groups", "raftd", "member")
     start(host)
     host.sh("mkfifo -m 666 /tmp/go")
@@ -281,8 +281,9 @@ def test_the_drop_in_of_the_manual_allows_other_directories(host: Machine) -> No
 
 
 def test_raftctl_reports_why_no_node_runs(host: Machine) -> None:
-    """It says less if systemd takes over a second to answer, or journald has not found the unit of
-    the last line."""
+    """The test retries, because raftctl prints less if systemd takes over a second to respond, or
+    if journald has not found the unit of the last line.
+    """
     host.until("raftctl status 2>&1 >/dev/null | grep -F 'run `raftd init --tokens`'")
     start(host)
     host.run("systemctl", "stop", NODE)

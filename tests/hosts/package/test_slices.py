@@ -19,7 +19,7 @@ WORKS = f"grep 'populated 1' /sys/fs/cgroup/machine.slice/{SLICE}/cgroup.events"
 
 
 def test_the_slice_is_killed_and_nothing_starts_in_it_without_the_lock(host):
-    """Neither the workload nor the stop command ever ends unless the agent kills it."""
+    """Neither the workload nor the stop command ever exits unless the agent kills it."""
     elect(host, UNITS)
     host.until(WORKS)
     host.sh("systemctl stop raftd@node1")

@@ -1,4 +1,4 @@
-"""A set ends completely and its agent comes back, with the real systemd."""
+"""A set stops completely, and a failed agent is replaced, with the real systemd."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""raftd answers as a real etcd 3.5 does, over both protocols, on the leader and on followers."""
+"""raftd responds as a real etcd 3.5 does, over both protocols, on the leader and on followers."""
 
 import base64
 import random

@@ -176,7 +176,7 @@ def test_the_api_server_moves_from_etcd_and_back_without_a_restart(tmp_path):
 
 @pytest.mark.parametrize("version", [None, "3.5.16"])
 def test_the_steps_of_the_manual_work_with_kubeadm_and_tls(tmp_path, version):
-    """With the older version, kubeadm's check is seen to fail."""
+    """If the port reports an older etcd version, kubeadm's preflight check must fail."""
     if os.geteuid():
         pytest.skip("kubeadm checks nothing unless root runs it")
     page = (REPOSITORY / "docs/store/kubernetes.md").read_text()

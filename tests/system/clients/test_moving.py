@@ -1,4 +1,4 @@
-"""A real etcd's data moves to raftd and back, and is the same at each stop."""
+"""A real etcd's data moves to raftd and back, and is the same after each move."""
 
 import random
 from types import SimpleNamespace

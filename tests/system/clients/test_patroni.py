@@ -169,7 +169,7 @@ def test_faults_of_the_leader_demote_nobody_and_a_dead_primary_is_replaced():
 
 
 def test_patroni_moves_from_etcd_and_back_without_a_demotion(tmp_path):
-    """On the way there, Patroni is not even paused."""
+    """During the move to raftd, Patroni is not even paused."""
     require_namespaces()
     with ExitStack() as stack:
         site = Site(stack)

@@ -1,4 +1,7 @@
-"""From the first release, all nodes are upgraded at once. A mixed cluster refuses."""
+"""Upgrades from the first release of 0.1.0, which require all nodes to be upgraded at once.
+
+Nodes of that release and current nodes refuse each other.
+"""
 
 from random import Random
 

@@ -1,4 +1,4 @@
-"""From 0.2.0, with what it introduced: tokens, clients with rights, etcd's leases and holds."""
+"""Upgrades with what 0.2.0 introduced: tokens, clients with rights, etcd's leases and holds."""
 
 import shutil
 

@@ -1,4 +1,4 @@
-"""While one member runs 0.2.0 or later, the upgraded nodes can go back to that release."""
+"""While one member still runs 0.2.0 or later, upgraded nodes can be rolled back to its release."""
 
 import json
 from pathlib import Path

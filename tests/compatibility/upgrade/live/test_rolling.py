@@ -1,4 +1,4 @@
-"""From the second release, a cluster upgrades host by host while its clients keep working."""
+"""Rolling upgrades, which are possible from the second release of 0.1.0 and from later releases."""
 
 import json
 import subprocess
