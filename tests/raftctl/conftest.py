@@ -12,8 +12,9 @@ from typing import NamedTuple
 import pytest
 
 from raftctl.cli import main
+from raftd.client.blocking import BlockingNetwork
 from tests.support import canned
-from tests.support.fake_daemon import FakeDaemon
+from tests.support.fake_daemon import FakeDaemon, InProcessDaemon
 from tests.support.surroundings import surroundings
 
 __all__ = ["surroundings"]
@@ -77,6 +78,17 @@ def daemon(tmp_path: Path, surroundings: None) -> Iterator[FakeDaemon]:
     """The only daemon, as node1 of the system."""
     with FakeDaemon(tmp_path / "system" / "node1" / "raftd.sock", canned.answers()) as fake:
         yield fake
+
+
+@pytest.fixture
+def fake_node(
+    tmp_path: Path, surroundings: None, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[InProcessDaemon]:
+    """Like `daemon`, but without a socket or a thread, so that `make test` runs the test."""
+    fake = InProcessDaemon(tmp_path / "system" / "node1" / "raftd.sock", canned.answers())
+    monkeypatch.setattr(BlockingNetwork, "connect", fake.connect)
+    yield fake
+    assert fake.errors == []
 
 
 @pytest.fixture

@@ -8,38 +8,12 @@ from typing import Any
 
 import pytest
 
+from tests.raftctl.cluster.change_reports import report
 from tests.raftctl.conftest import Golden, Raftctl
 from tests.support import canned
 from tests.support.fake_daemon import Error, FakeDaemon
 
 FILE = 'name = "node4"\njoin = "5d41402abc4b2a76b9719d911017c592:17"\n'
-
-
-def report(**fields: Any) -> dict[str, Any]:
-    before = {
-        "voters": ["node1", "node2", "node3"],
-        "learners": [],
-        "quorum": 2,
-        "tolerates": 1,
-        "answering": ["node1", "node2", "node3"],
-        "may_fail": 1,
-    }
-    after = before | {
-        "voters": ["node1", "node2"],
-        "answering": ["node1", "node2"],
-        "tolerates": 0,
-        "may_fail": 0,
-    }
-    nothing = {"refused": None, "index": None, "configuration_file": None}
-    told: dict[str, Any] = {
-        "before": before,
-        "after": after,
-        "forcible": False,
-        "already": False,
-        "warnings": [],
-        **nothing,
-    }
-    return {"report": told | fields}
 
 
 @pytest.mark.parametrize(

@@ -7,11 +7,11 @@ from types import SimpleNamespace
 import pytest
 
 from raftctl.commands.ha import drain_strict
-from raftd.ha.cluster import findings, survey
+from raftd.ha.cluster import findings
 from raftd.workloads import services
 from raftd.workloads.services import Move
 from raftd.workloads.status import Status
-from tests.raftctl.ha.units_cluster import Cluster
+from tests.raftctl.ha.units_cluster import Cluster, poll_in_virtual_time
 from tests.support import canned
 
 STRICT = ("drain", "--strict")
@@ -20,12 +20,12 @@ LEFT, ARRIVED, UNRELATED = Move("", "node1"), Move("node2", "node1"), Move("node
 
 
 @pytest.fixture(autouse=True)
-def cluster(daemon, monkeypatch):
+def cluster(fake_node, monkeypatch):
     """app.service can leave node1. db.service is down, but has nothing to do with node1."""
     clock = SimpleNamespace(monotonic=itertools.count(step=30).__next__, sleep=lambda _: None)
     monkeypatch.setattr(drain_strict, "time", clock)
-    monkeypatch.setattr(survey, "POLL_S", 0.0)
-    return Cluster(daemon)
+    poll_in_virtual_time(monkeypatch)
+    return Cluster(fake_node)
 
 
 def reasons(raftctl, *words):
@@ -42,9 +42,9 @@ def test_it_succeeds_after_the_services_have_moved(raftctl):
 
 
 @pytest.mark.parametrize("node", ["node1", "node2"])
-def test_it_warns_if_the_node_may_not_come_back(raftctl, daemon, node):
+def test_it_warns_if_the_node_may_not_come_back(raftctl, fake_node, node):
     blocked = findings.make("link-blocked", "warning", node, "cause", "")
-    daemon.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [blocked]}}
+    fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [blocked]}}
     result = raftctl(*STRICT)
     assert (result.code, "node1 may not come back" in result.err) == (0, node == "node1")
 
@@ -97,9 +97,9 @@ def test_a_restarting_set_does_not_run_and_its_parts_are_not_listed(raftctl, clu
     assert reasons(raftctl) == "app.service is starting or stopping on node2"
 
 
-def test_the_quorum_must_not_need_the_named_node(raftctl, cluster, daemon):
+def test_the_quorum_must_not_need_the_named_node(raftctl, cluster, fake_node):
     cluster.units = {}
-    daemon.answers["GetStatus"] = {"status": canned.one_down()}
+    fake_node.answers["GetStatus"] = {"status": canned.one_down()}
     assert reasons(raftctl, "node2").startswith("the cluster cannot write without node2")
     assert reasons(raftctl, "node3") == ""
 
@@ -114,7 +114,7 @@ def test_the_quorum_must_not_need_the_named_node(raftctl, cluster, daemon):
     ],
 )
 def test_a_replicated_disk_must_not_need_the_node(
-    raftctl, cluster, daemon, node, blocks, is_needed
+    raftctl, cluster, fake_node, node, blocks, is_needed
 ):
     cluster.units = {}
     record = {
@@ -125,7 +125,7 @@ def test_a_replicated_disk_must_not_need_the_node(
     }
     cluster.keys["raftd/disks/shop"] = json.dumps(record)
     stale = {"code": "replica-stale", "subject": "shop", "cause": "stale", "blocks_reboot": blocks}
-    daemon.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [stale]}}
+    fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [stale]}}
     assert reasons(raftctl, node) == ("shop: stale" if is_needed else "")
     stale["muted"] = True
     assert reasons(raftctl, node) == ("shop: stale" if is_needed else "")

@@ -7,10 +7,9 @@ import json
 import pytest
 
 from raftctl.commands.ha import eviction
-from raftd.ha.cluster import survey
 from raftd.workloads import agents, services
 from raftd.workloads.keys import DRAIN_REQUESTED, SERVICES, report_of
-from tests.raftctl.ha.units_cluster import Cluster
+from tests.raftctl.ha.units_cluster import Cluster, poll_in_virtual_time
 from tests.support import canned
 from tests.support.fake_daemon import Error
 
@@ -23,14 +22,14 @@ COMMANDS = pytest.mark.parametrize("command", [MOVE, DRAIN], ids=["move", "drain
 class Partitioned(Cluster):
     """node1 sees no request, and gives app.service up only when its lease is closed."""
 
-    def __init__(self, daemon):
-        super().__init__(daemon)
-        self._daemon = daemon
+    def __init__(self, fake_node):
+        super().__init__(fake_node)
+        self._fake_node = fake_node
         self.status = canned.healthy()
         self.status["members"][0] = canned.unknown("node1", last_contact_ms=5000)
         self.status["findings"] = [{"code": "link-down", "subject": "node1", "cause": "firewall"}]
         self.report(1, units=(UNIT,))
-        daemon.answers.update(
+        fake_node.answers.update(
             GetStatus=lambda _: {"status": self.status},
             Close={"existed": True},
             Txn={"succeeded": True, "revision": 44, "failed": [], "results": []},
@@ -40,14 +39,14 @@ class Partitioned(Cluster):
         self.keys[report_of(UNIT, lease)] = agents.encode(agents.Report(agents.RUNNING, **fields))
 
     def _move(self):
-        if self._daemon.asked("Close"):
+        if self._fake_node.asked("Close"):
             super()._move()
 
 
 @pytest.fixture(autouse=True)
-def cluster(daemon, monkeypatch):
-    monkeypatch.setattr(survey, "POLL_S", 0.0)
-    return Partitioned(daemon)
+def cluster(fake_node, monkeypatch):
+    poll_in_virtual_time(monkeypatch)
+    return Partitioned(fake_node)
 
 
 def test_only_the_state_on_the_partitioned_host_is_unconfirmed(raftctl):
@@ -67,12 +66,12 @@ def test_a_partitioned_standby_is_unconfirmed(raftctl, cluster):
     assert [standby["confirmed"] for standby in app["standbys"]] == [False, True]
 
 
-def test_a_move_to_a_partitioned_standby_is_refused(raftctl, daemon, cluster):
+def test_a_move_to_a_partitioned_standby_is_refused(raftctl, fake_node, cluster):
     cluster.units[UNIT] = [("node2", "runs"), ("node1", "waits")]
     result = raftctl("units", "move", "app", "node1")
     assert result.code == 6
     assert "the leader cannot reach node1, so app.service stays on node2" in result.err
-    assert daemon.asked("Put") == []
+    assert fake_node.asked("Put") == []
 
 
 def test_a_failed_move_reports_that_its_target_does_not_respond(raftctl, cluster):
@@ -85,18 +84,20 @@ def test_a_failed_move_reports_that_its_target_does_not_respond(raftctl, cluster
 
 
 @pytest.mark.parametrize(("last_start", "records"), [("node1", 1), ("", 0)])
-def test_only_the_stop_of_a_started_set_is_recorded(raftctl, daemon, cluster, last_start, records):
+def test_only_the_stop_of_a_started_set_is_recorded(
+    raftctl, fake_node, cluster, last_start, records
+):
     cluster.keys[f"{SERVICES}{UNIT}"] = services.encode(services.Move(last_start, "node3"))
     assert raftctl(*MOVE).code == 0
-    assert len(daemon.asked("Txn")) == records
+    assert len(fake_node.asked("Txn")) == records
 
 
 @COMMANDS
-def test_the_lease_is_closed_and_nothing_is_revoked(raftctl, daemon, cluster, command):
+def test_the_lease_is_closed_and_nothing_is_revoked(raftctl, fake_node, cluster, command):
     assert raftctl(*command).code == 0
     assert cluster.units[UNIT][0] == ("node2", "runs")
-    assert [call["lease"] for call in daemon.asked("Close")] == [1]
-    assert daemon.asked("Revoke") == daemon.asked("Delete") == []
+    assert [call["lease"] for call in fake_node.asked("Close")] == [1]
+    assert fake_node.asked("Revoke") == fake_node.asked("Delete") == []
 
 
 @COMMANDS
@@ -110,12 +111,12 @@ def test_the_lease_is_closed_and_nothing_is_revoked(raftctl, daemon, cluster, co
         pytest.param(1, {}, id="unknown"),
     ],
 )
-def test_unfenced_mounts_are_refused(raftctl, daemon, cluster, command, lease, fields):
+def test_unfenced_mounts_are_refused(raftctl, fake_node, cluster, command, lease, fields):
     cluster.report(lease, **fields)
     result = raftctl(*command)
     assert result.code == 6
     assert "cannot move app.service safely" in result.err
-    assert daemon.asked("Close") == daemon.asked("Put") == []
+    assert fake_node.asked("Close") == fake_node.asked("Put") == []
 
 
 @COMMANDS
@@ -135,7 +136,7 @@ def test_a_new_holder_without_the_mount_is_reported(raftctl, cluster, command, h
 
 
 @pytest.mark.parametrize("obstacle", ["hold", "broken", "drained", "problem"])
-def test_a_set_stays_with_a_hold_or_without_a_standby(raftctl, daemon, cluster, obstacle):
+def test_a_set_stays_with_a_hold_or_without_a_standby(raftctl, fake_node, cluster, obstacle):
     if obstacle == "hold":
         cluster.keys[f"raftd/holds/{UNIT}"] = "{}"
     elif obstacle == "broken":
@@ -146,36 +147,40 @@ def test_a_set_stays_with_a_hold_or_without_a_standby(raftctl, daemon, cluster, 
         cluster.status["members"][1]["problem"] = "disk full"
     assert raftctl(*MOVE).code == 6
     assert "app.service stays on node1" in raftctl(*DRAIN).text
-    assert daemon.asked("Close") == []
+    assert fake_node.asked("Close") == []
 
 
 @COMMANDS
-def test_a_partition_during_the_command_is_noticed(raftctl, daemon, cluster, command, monkeypatch):
+def test_a_partition_during_the_command_is_noticed(
+    raftctl, fake_node, cluster, command, monkeypatch
+):
     monkeypatch.setattr(eviction, "CONTACT_S", 0.0)
     statuses = iter([canned.healthy()])
-    daemon.answers["GetStatus"] = lambda _: {"status": next(statuses, cluster.status)}
+    fake_node.answers["GetStatus"] = lambda _: {"status": next(statuses, cluster.status)}
     assert raftctl(*command).code == 0
     assert cluster.units[UNIT][0] == ("node2", "runs")
 
 
-def test_a_drain_can_be_repeated_and_canceled_during_the_partition(raftctl, daemon, cluster):
+def test_a_drain_can_be_repeated_and_canceled_during_the_partition(raftctl, fake_node, cluster):
     assert raftctl(*DRAIN).code == raftctl(*DRAIN).code == 0
     assert cluster.keys["raftd/drained/node1"] == DRAIN_REQUESTED
     assert raftctl("undrain", "node1").code == 0
     assert "raftd/drained/node1" not in cluster.keys
-    assert daemon.asked("Drain") == daemon.asked("Undrain") == []
+    assert fake_node.asked("Drain") == fake_node.asked("Undrain") == []
 
 
-def test_a_drain_on_the_partitioned_host_reports_that_it_is_pending(raftctl, daemon):
-    daemon.answers["Put"] = Error("io.raftd.KV.NoQuorum", {"reason": "nothing was done"})
+def test_a_drain_on_the_partitioned_host_reports_that_it_is_pending(raftctl, fake_node):
+    fake_node.answers["Put"] = Error("io.raftd.KV.NoQuorum", {"reason": "nothing was done"})
     result = raftctl("drain")
     assert result.code == 4
     assert "node1 is drained, but its services move only when it can write" in result.err
 
 
-def test_an_undrain_on_the_partitioned_host_warns_about_an_unseen_request(raftctl, daemon, cluster):
+def test_an_undrain_on_the_partitioned_host_warns_about_an_unseen_request(
+    raftctl, fake_node, cluster
+):
     no_quorum = Error("io.raftd.KV.NoQuorum", {"reason": "nothing was done"})
-    daemon.answers["Range"] = lambda asked: (
+    fake_node.answers["Range"] = lambda asked: (
         cluster.range(asked) if asked.get("stale") else no_quorum
     )
     result = raftctl("undrain")
@@ -183,17 +188,17 @@ def test_an_undrain_on_the_partitioned_host_warns_about_an_unseen_request(raftct
     assert "run `raftctl undrain node1` on that host too" in result.err
 
 
-def test_explain_reports_that_its_records_may_be_outdated(raftctl, daemon, cluster):
-    daemon.answers.update(GetEvents={"records": []}, History={"events": [], "more": False})
+def test_explain_reports_that_its_records_may_be_outdated(raftctl, fake_node, cluster):
+    fake_node.answers.update(GetEvents={"records": []}, History={"events": [], "more": False})
     assert "whether it still runs on node1" in raftctl("explain", "app").text
     cluster.status |= {"writable": False, "reason": "no quorum"}
     assert "whether this is still current" in raftctl("explain", "app").text
 
 
-def test_a_move_waits_for_the_lease_of_a_dead_holder(raftctl, daemon, cluster):
+def test_a_move_waits_for_the_lease_of_a_dead_holder(raftctl, fake_node, cluster):
     cluster.report(1, units=(UNIT, "srv.mount"))
     cluster.status["members"][0]["last_contact_ms"] = 16_000
     cluster.status["findings"] = []
     cluster._move = lambda: Cluster._move(cluster)
     assert raftctl(*MOVE).code == 0
-    assert daemon.asked("Close") == []
+    assert fake_node.asked("Close") == []

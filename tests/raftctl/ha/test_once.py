@@ -16,81 +16,14 @@ from typing import Any
 import pytest
 
 from raftd.ha.base.exit_codes import ExitCode
-from raftd.ha.jobs import claims, drop_in
+from raftd.ha.jobs import drop_in
 from tests.raftctl.conftest import Raftctl
-from tests.raftd.client.answers import base64, event
+from tests.raftctl.ha.job_store import CLAIM, HOUR_MS, NO_QUORUM, UNKNOWN, Store, clock, store
+from tests.raftd.client.answers import event
 from tests.support import canned
-from tests.support.fake_daemon import Error, FakeDaemon, Parameters, Raw
+from tests.support.fake_daemon import Error, InProcessDaemon, Parameters, Raw
 
-CLAIM = ("once", "backup", "--every", "1h")
-HOUR_MS = 3_600_000
-UNKNOWN = Error("io.raftd.KV.OutcomeUnknown", {"reason": "silence"})
-NO_QUORUM = Error("io.raftd.KV.NoQuorum", {"reason": "no leader"})
-
-
-class Clock:
-    """This host's clock, in place of the module `time`."""
-
-    def __init__(self) -> None:
-        self.ms = canned.NOW_MS
-
-    def time_ns(self) -> int:
-        return self.ms * 1_000_000
-
-    def monotonic(self) -> float:
-        return self.ms / 1000
-
-    def sleep(self, seconds: float) -> None:
-        self.ms += round(seconds * 1000)
-
-
-class Store:
-    """One key, as a cluster has it. The leader's clock is `ahead_ms` ahead of this host's."""
-
-    def __init__(self, daemon: FakeDaemon, clock: Clock) -> None:
-        self.clock = clock
-        self.ahead_ms: int | None = 0
-        self.others_ahead_ms: tuple[int, ...] = ()
-        self.events: list[dict[str, Any]] = []
-        daemon.answers.update(History=self.history, Txn=self.txn, GetStatus=self.status)
-
-    def put(self, value: str | None) -> None:
-        revision = len(self.events) + 7
-        now_ms = self.clock.ms + (self.ahead_ms or 0)
-        new = event(revision, "raftd/jobs/backup", value) | {"time_ms": now_ms, "node": "node2"}
-        self.events.insert(0, new)
-
-    def history(self, asked: Parameters) -> Parameters:
-        return {"events": self.events[: asked["limit"]], "more": False, "trimmed": 0}
-
-    def txn(self, asked: Parameters) -> Parameters:
-        (compare,), (put,) = asked["compare"], asked["then"]
-        assert compare["key"] == put["put"] == base64("raftd/jobs/backup")
-        exists = bool(self.events) and self.events[0]["value"] is not None
-        succeeded = compare["modified"] == (self.events[0]["revision"] if exists else 0)
-        if succeeded:
-            self.put("")
-            self.events[0]["value"] = put["value"]
-        return {"succeeded": succeeded, "revision": 0, "failed": [], "results": []}
-
-    def status(self, _: Parameters) -> Parameters:
-        clocks = {"node2": self.ahead_ms}
-        clocks |= {f"node{number}": ms for number, ms in enumerate(self.others_ahead_ms, 3)}
-        members = [canned.member(name, clock_ms=ms) for name, ms in clocks.items()]
-        return {"status": canned.healthy() | {"members": members}}
-
-
-@pytest.fixture
-def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
-    clock = Clock()
-    monkeypatch.setattr(claims, "time", clock)
-    monkeypatch.delenv("INVOCATION_ID", raising=False)
-    return clock
-
-
-@pytest.fixture
-def store(daemon: FakeDaemon, clock: Clock) -> Store:
-    return Store(daemon, clock)
+__all__ = ["clock", "store"]
 
 
 def test_the_first_host_runs_it_and_all_others_do_not(raftctl: Raftctl, store: Store) -> None:
@@ -126,7 +59,7 @@ def test_the_end_of_a_run_does_not_move_the_next_one(
 
 @pytest.mark.parametrize("has_run", [False, True])
 def test_two_hosts_that_ask_at_once_do_not_both_run_it(
-    raftctl: Raftctl, store: Store, daemon: FakeDaemon, has_run: bool
+    raftctl: Raftctl, store: Store, fake_node: InProcessDaemon, has_run: bool
 ) -> None:
     """The other one claims the run after this one has looked."""
     if has_run:
@@ -134,40 +67,40 @@ def test_two_hosts_that_ask_at_once_do_not_both_run_it(
         store.clock.ms += HOUR_MS
 
     def history(asked: Parameters) -> Parameters:
-        daemon.answers["History"] = store.history
+        fake_node.answers["History"] = store.history
         seen = store.history(asked)
         store.put('{"run": "other", "every_ms": 3600000}')
         return seen
 
-    daemon.answers["History"] = history
+    fake_node.answers["History"] = history
     assert raftctl(*CLAIM).code == ExitCode.NOT_DUE
     assert len(store.events) == 1 + has_run
 
 
 @pytest.mark.parametrize("is_done", [True, False])
 def test_a_claim_whose_answer_was_lost_counts_once(
-    raftctl: Raftctl, store: Store, daemon: FakeDaemon, is_done: bool
+    raftctl: Raftctl, store: Store, fake_node: InProcessDaemon, is_done: bool
 ) -> None:
     def lossy(asked: Parameters) -> Error:
-        daemon.answers["Txn"] = store.txn
+        fake_node.answers["Txn"] = store.txn
         if is_done:
             store.txn(asked)
         return UNKNOWN
 
-    daemon.answers["Txn"] = lossy
+    fake_node.answers["Txn"] = lossy
     assert raftctl(*CLAIM).code == 0
     assert len(store.events) == 1
     assert raftctl(*CLAIM).code == ExitCode.NOT_DUE
 
 
 def test_an_election_only_delays_the_answer(
-    raftctl: Raftctl, store: Store, daemon: FakeDaemon
+    raftctl: Raftctl, store: Store, fake_node: InProcessDaemon
 ) -> None:
     def history(asked: Parameters) -> Parameters | Error:
         is_over = store.clock.ms >= canned.NOW_MS + 20_000
         return store.history(asked) if is_over else NO_QUORUM
 
-    daemon.answers["History"] = history
+    fake_node.answers["History"] = history
     assert raftctl(*CLAIM).code == 0
 
 
@@ -205,16 +138,16 @@ def test_the_leaders_clock_counts_only_if_most_others_agree(
 @pytest.mark.parametrize("error_ms", [-24 * HOUR_MS, HOUR_MS // 5, 24 * HOUR_MS])
 @pytest.mark.parametrize("is_noticed", [True, False])
 def test_a_leader_with_a_wrong_clock_neither_stops_nor_repeats_a_job(
-    raftctl, store, daemon, monkeypatch, error_ms, is_noticed
+    raftctl, store, fake_node, monkeypatch, error_ms, is_noticed
 ):
     """It is not noticed if it becomes the leader between the look at the clocks and the claim."""
     monkeypatch.setenv("INVOCATION_ID", "abc")
     store.others_ahead_ms = (0, 0)
     if not is_noticed:
-        daemon.answers["GetStatus"] = store.status({})
+        fake_node.answers["GetStatus"] = store.status({})
     store.ahead_ms = error_ms
     assert raftctl(*CLAIM).code == 0
-    daemon.answers["GetStatus"] = store.status
+    fake_node.answers["GetStatus"] = store.status
     store.clock.ms += HOUR_MS - 1
     for words in ((), ("--ended",)):
         raftctl(*CLAIM, *words)
@@ -255,9 +188,9 @@ def test_a_run_in_the_future_does_not_stop_the_job_in_silence(
     ],
 )
 def test_whatever_the_daemon_says_no_error_looks_like_an_answer(
-    raftctl: Raftctl, store: Store, daemon: FakeDaemon, method: str, answer: Any
+    raftctl: Raftctl, store: Store, fake_node: InProcessDaemon, method: str, answer: Any
 ) -> None:
-    daemon.answers[method] = answer
+    fake_node.answers[method] = answer
     result = raftctl(*CLAIM)
     assert (result.code, result.out) == (ExitCode.CANNOT_TELL, b"")
     assert result.err.startswith("raftctl: ")
@@ -279,7 +212,7 @@ def test_without_a_leader_nobody_can_tell(raftctl: Raftctl, store: Store) -> Non
         ("a/b", "--every", "1h"),
         ("--every", "1h", "--", "backup"),
         ("--install", "backup@", "--every", "1h"),
-        ("--node", "node7", "backup", "--every", "1h"),
+        pytest.param(("--node", "node7", "backup", "--every", "1h"), marks=pytest.mark.system),
         ("--socket", "/none", "backup", "--every", "1h"),
         ("--timeout", "x", "backup", "--every", "1h"),
     ],
@@ -292,6 +225,7 @@ def test_a_wrong_command_line_does_not_look_like_an_answer(
     assert result.err.startswith("raftctl: ")
 
 
+@pytest.mark.system
 def test_in_a_crontab_one_host_runs_the_command_and_the_others_are_quiet(
     raftctl: Raftctl, store: Store
 ) -> None:
@@ -310,6 +244,7 @@ def test_who_forgets_the_command_hears_that_the_job_counts_as_run(
     )
 
 
+@pytest.mark.system
 def test_a_command_that_does_not_exist_is_a_failed_run(raftctl: Raftctl, store: Store) -> None:
     result = raftctl(*CLAIM, "--", "/no/such/command")
     assert result.code == ExitCode.NO_COMMAND
@@ -317,14 +252,15 @@ def test_a_command_that_does_not_exist_is_a_failed_run(raftctl: Raftctl, store: 
     assert run["result"] == "cannot run /no/such/command: No such file or directory"
 
 
+@pytest.mark.system
 def test_the_status_of_the_command_does_not_depend_on_the_record(
-    raftctl: Raftctl, store: Store, daemon: FakeDaemon
+    raftctl: Raftctl, store: Store, fake_node: InProcessDaemon
 ) -> None:
     def once(asked: Parameters) -> Parameters:
-        daemon.answers["Txn"] = NO_QUORUM
+        fake_node.answers["Txn"] = NO_QUORUM
         return store.txn(asked)
 
-    daemon.answers["Txn"] = once
+    fake_node.answers["Txn"] = once
     result = raftctl(*CLAIM, "--", "sh", "-c", "exit 4")
     assert result.code == 4
     assert result.err.startswith("raftctl: cannot record the result of the job: no quorum")
@@ -366,7 +302,11 @@ def test_systemd_says_how_a_run_has_ended(
 
 @pytest.mark.parametrize("word", ["backup", "backup.service"])
 def test_systemd_is_told_to_ask_before_it_starts_a_service(
-    raftctl: Raftctl, daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, word: str
+    raftctl: Raftctl,
+    fake_node: InProcessDaemon,
+    monkeypatch: pytest.MonkeyPatch,
+    tmp_path: Path,
+    word: str,
 ) -> None:
     """The suffix .service may be left out, as for systemctl."""
     monkeypatch.setattr(drop_in, "_PATH", f"{tmp_path}/{{}}.d/once.conf")
@@ -381,7 +321,11 @@ def test_systemd_is_told_to_ask_before_it_starts_a_service(
 
 @pytest.mark.parametrize("state, code", [("not-found", 5), ("masked", 6)])
 def test_a_service_that_cannot_start_is_not_installed(
-    raftctl: Raftctl, daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch, state: str, code: int
+    raftctl: Raftctl,
+    fake_node: InProcessDaemon,
+    monkeypatch: pytest.MonkeyPatch,
+    state: str,
+    code: int,
 ) -> None:
     monkeypatch.setattr(drop_in, "run", lambda *_, **__: state)
     assert raftctl("once", "--install", "backup", "--every", "20h").code == code
@@ -395,6 +339,7 @@ def test_a_service_that_cannot_start_is_not_installed(
         ("once", "backup", "--every", "6d", "echo", "-o", "json", "--", "-h"),
     ],
 )
+@pytest.mark.system
 def test_options_after_the_command_belong_to_it(
     raftctl: Raftctl, store: Store, capfd: pytest.CaptureFixture[str], words: tuple[str, ...]
 ) -> None:
@@ -417,7 +362,8 @@ sys.exit(main(["--timeout", "60", "once", "backup", "--every", "20h", "--", "ech
 """
 
 
-def test_an_upgrade_during_the_claim_loses_no_run(daemon, store, clock):
+def test_an_upgrade_during_the_claim_loses_no_run(daemon, clock):
+    Store(daemon, clock)
     clock.ms = time.time_ns() // 1_000_000
     environment = os.environ | {"RAFTD_SOCKET": str(daemon.path)}
     command = [sys.executable, "-c", _UPGRADED_DURING_THE_CLAIM]

@@ -3,14 +3,15 @@
 import pytest
 
 from raftd.ha.jobs import claims, drop_in
-from tests.raftctl.ha.test_once import CLAIM, HOUR_MS, NO_QUORUM, Clock, Store
+from tests.raftctl.clock import Clock
+from tests.raftctl.ha.job_store import CLAIM, HOUR_MS, NO_QUORUM, Store
 
 UNINSTALL = ("once", "--uninstall", "dump")
 
 
 @pytest.fixture
-def store(raftctl, daemon, monkeypatch, tmp_path):
-    store = Store(daemon, Clock())
+def store(raftctl, fake_node, monkeypatch, tmp_path):
+    store = Store(fake_node, Clock())
     monkeypatch.setattr(claims, "time", store.clock)
     monkeypatch.setattr(drop_in, "_PATH", f"{tmp_path}/{{}}.d/once.conf")
     monkeypatch.setattr(drop_in, "run", lambda *_, **__: "loaded")
@@ -21,7 +22,9 @@ def store(raftctl, daemon, monkeypatch, tmp_path):
 
 
 @pytest.mark.parametrize(("age_ms", "left_ms"), [(1000, HOUR_MS - 1000), (3 * HOUR_MS, 0)])
-def test_the_record_stays_unchanged_until_the_period_ends(raftctl, daemon, store, age_ms, left_ms):
+def test_the_record_stays_unchanged_until_the_period_ends(
+    raftctl, fake_node, store, age_ms, left_ms
+):
     ttls_ms, leases = [], []
 
     def grant(asked):
@@ -37,7 +40,7 @@ def test_the_record_stays_unchanged_until_the_period_ends(raftctl, daemon, store
     store.events[0]["node"] = "node3"
     before = raftctl("jobs", "backup", "-o", "json")
     store.clock.ms += age_ms
-    daemon.answers.update(Grant=grant, Txn=txn)
+    fake_node.answers.update(Grant=grant, Txn=txn)
     assert raftctl(*UNINSTALL).err == ""
     assert left_ms < ttls_ms[0] < left_ms + 10_000
     assert raftctl("jobs", "backup", "-o", "json") == before
@@ -52,10 +55,10 @@ def test_a_job_that_never_ran_needs_no_record(raftctl, store):
 
 
 @pytest.mark.parametrize("reason", ["no result", "no leader"])
-def test_a_kept_record_is_reported(raftctl, daemon, store, tmp_path, reason):
+def test_a_kept_record_is_reported(raftctl, fake_node, store, tmp_path, reason):
     raftctl(*CLAIM)
     if reason == "no leader":
-        daemon.answers["History"] = NO_QUORUM
+        fake_node.answers["History"] = NO_QUORUM
     done = raftctl(*UNINSTALL)
     assert (done.code, len(store.events)) == (0, 1)
     assert reason in done.err

@@ -5,140 +5,17 @@ from __future__ import annotations
 import json
 import os
 import sys
-from binascii import a2b_base64
-from collections.abc import Callable
 from typing import Any
 
 import pytest
 
-from raftctl.commands.ha import reboot
 from raftctl.parsing import window
-from raftd.ha.base.failure import Failure
-from raftd.ha.reboot.this_host import RebootHost
 from tests.raftctl.conftest import Raftctl
+from tests.raftctl.ha.reboot_cluster import NEEDED, NIGHTS, NOON, Cluster, cluster
 from tests.support import canned
-from tests.support.fake_daemon import Error, FakeDaemon
+from tests.support.fake_daemon import Error, InProcessDaemon
 
-NOON = 1_763_899_200.0
-NEEDED = ("reboot", "--when-needed")
-NIGHTS = (*NEEDED, "--window", "02:00-05:00")
-
-
-class Cluster(RebootHost):
-    """The host of node1, with a clock that moves only when it sleeps, and the key raftd/reboot.
-
-    `done` has what happened to the host and to the key, in order. `later` is called when the host
-    sleeps.
-    """
-
-    def __init__(self, daemon: FakeDaemon) -> None:
-        super().__init__()
-        self.now = NOON
-        self.boot = "boot1"
-        self.needed = True
-        self.enabled = True
-        self.installing = False
-        self.inhibiting = []
-        self.services = ""
-        self.alone = True
-        self.check: str | None = None
-        self.reboots = True
-        self.stopping = False
-        self.turn: dict[str, Any] | None = None
-        self.revision = 7
-        self.turn_ms = 0
-        self.status = canned.healthy()
-        self.done: list[str] = []
-        self.later: Callable[[], None] = lambda: None
-        daemon.answers.update(
-            GetStatus=lambda _: {"status": self.status},
-            History=lambda _: {"events": self._events(), "more": False, "trimmed": 0},
-            Txn=self._txn,
-            Drain=lambda _: self._note("drain"),
-            Undrain=lambda _: self._note("undrain"),
-        )
-
-    def _note(self, what: str) -> dict[str, str]:
-        self.done.append(what)
-        return {"name": "node1"}
-
-    def has_turn(self, node: str, minutes: float = 0, **fields: Any) -> None:
-        self.turn = {"node": node, "boot": "boot1", "drained": False} | fields
-        self.revision += 1
-        self.turn_ms = int((self.now - minutes * 60) * 1000)
-
-    def _events(self) -> list[dict[str, Any]]:
-        value = None if self.turn is None else canned.base64(json.dumps(self.turn).encode())
-        return [{"revision": self.revision, "value": value, "time_ms": self.turn_ms}]
-
-    def _txn(self, asked: dict[str, Any]) -> dict[str, Any]:
-        (compare,), (operation,) = asked["compare"], asked["then"]
-        succeeded = compare["modified"] == (0 if self.turn is None else self.revision)
-        if succeeded and "delete" in operation:
-            self.done.append("free")
-            self.turn = None
-        elif succeeded:
-            self.done.append("take")
-            value = json.loads(a2b_base64(operation["value"]))
-            self.has_turn(value.pop("node"), **value)
-        return {"succeeded": succeeded, "revision": self.revision, "failed": [], "results": []}
-
-    def time(self) -> float:
-        return self.now
-
-    def monotonic(self) -> float:
-        return self.now - NOON
-
-    def sleep(self, seconds: float) -> None:
-        self.now += seconds
-        self.later()
-
-    def boot_id(self) -> str:
-        return self.boot
-
-    def needs_reboot(self) -> bool:
-        return self.needed
-
-    def try_lock(self) -> bool:
-        return self.alone
-
-    def block_installing(self) -> bool:
-        return not self.installing
-
-    def allow_installing(self) -> None:
-        self._note("allow apt")
-
-    def inhibitors(self):
-        return json.dumps({"data": [self.inhibiting]})
-
-    def busy_services(self):
-        return self.services
-
-    def is_timer_enabled(self) -> bool:
-        return self.enabled
-
-    def start_obstacle(self, node, *, at_boot):
-        return None
-
-    def failing_check(self) -> str | None:
-        self.done.append("check")
-        return self.check
-
-    def is_stopping(self) -> bool:
-        return self.stopping
-
-    def reboot(self) -> None:
-        if not self.reboots:
-            raise Failure("`systemctl reboot` has failed")
-        self.done.append("reboot")
-
-
-@pytest.fixture(autouse=True)
-def cluster(daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch) -> Cluster:
-    cluster = Cluster(daemon)
-    monkeypatch.setattr(reboot, "RebootHost", lambda: cluster)
-    monkeypatch.setattr(os, "geteuid", lambda: 0)
-    return cluster
+__all__ = ["cluster"]
 
 
 def test_a_host_that_needs_it_takes_the_turn_is_drained_and_reboots(
@@ -275,27 +152,27 @@ def test_without_this_host_there_would_be_no_quorum_so_it_does_not_reboot(
 
 
 def test_a_host_that_fails_while_the_turn_is_taken_stops_the_reboot(
-    cluster: Cluster, raftctl: Raftctl, daemon: FakeDaemon
+    cluster: Cluster, raftctl: Raftctl, fake_node: InProcessDaemon
 ) -> None:
-    take = daemon.answers["Txn"]
+    take = fake_node.answers["Txn"]
 
     def fail(asked: dict[str, Any]) -> Any:
         cluster.status = canned.one_down()
         return take(asked)
 
-    daemon.answers["Txn"] = fail
+    fake_node.answers["Txn"] = fail
     assert raftctl(*NEEDED).code == 6
     assert cluster.done == ["take", "undrain", "free"]
 
 
 def test_a_host_that_cannot_be_drained_or_rebooted_gives_the_turn_back(
-    cluster: Cluster, raftctl: Raftctl, daemon: FakeDaemon
+    cluster: Cluster, raftctl: Raftctl, fake_node: InProcessDaemon
 ) -> None:
     cluster.reboots = False
     assert raftctl(*NEEDED).code == 1
     assert cluster.done == ["take", "drain", "undrain", "free"]
     cluster.done.clear()
-    daemon.answers["Drain"] = Error("io.raftd.Node.Refused", {"reason": "no other can lead"})
+    fake_node.answers["Drain"] = Error("io.raftd.Node.Refused", {"reason": "no other can lead"})
     result = raftctl(*NEEDED)
     assert (result.code, cluster.done) == (6, ["take", "undrain", "free"])
     assert "no other can lead" in result.err
@@ -322,14 +199,16 @@ def test_a_host_that_reboots_although_that_seemed_to_fail_keeps_the_turn(
     assert cluster.done == ["take", "drain"]
 
 
-def test_another_host_can_be_faster(cluster: Cluster, raftctl: Raftctl, daemon: FakeDaemon) -> None:
-    take = daemon.answers["Txn"]
+def test_another_host_can_be_faster(
+    cluster: Cluster, raftctl: Raftctl, fake_node: InProcessDaemon
+) -> None:
+    take = fake_node.answers["Txn"]
 
     def lose(asked: dict[str, Any]) -> Any:
         cluster.has_turn("node2")
         return take(asked)
 
-    daemon.answers["Txn"] = lose
+    fake_node.answers["Txn"] = lose
     assert raftctl(*NEEDED).code == 0
     assert cluster.done == ["allow apt"], "it may have to wait for long"
     assert cluster.turn is not None

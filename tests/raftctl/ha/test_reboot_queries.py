@@ -12,11 +12,10 @@ from raftd.ha.base.programs import ProgramFailed
 from raftd.ha.jobs import claims
 from raftd.ha.reboot import this_host
 from raftd.ha.reboot.this_host import RebootHost
-from tests.raftctl.ha import test_reboot
-from tests.raftctl.ha.test_reboot import NEEDED
-from tests.raftctl.ha.test_reboot_waits import JOB
+from tests.raftctl.ha.reboot_cluster import JOB, NEEDED, cluster
 
-cluster = test_reboot.cluster
+__all__ = ["cluster"]
+
 FAILED, TIMED_OUT = ProgramFailed("it failed", 1), ProgramFailed("it did not finish")
 LOGIND = "systemd-logind.service"
 

@@ -5,11 +5,9 @@ import pytest
 from raftd.ha.cluster import survey
 from raftd.ha.reboot import steps
 from raftd.workloads.services import Candidate
-from tests.raftctl.ha import test_reboot
-from tests.raftctl.ha.test_reboot import NEEDED
+from tests.raftctl.ha.reboot_cluster import JOB, NEEDED, cluster
 
-cluster = test_reboot.cluster
-JOB = "ExecCondition={ argv[]=raftctl once b --every 1h }\nId=b.service\nInvocationID=abc"
+__all__ = ["cluster"]
 
 
 @pytest.mark.parametrize(

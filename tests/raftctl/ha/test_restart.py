@@ -13,17 +13,17 @@ from raftd.ha.base.margins import Margins
 from raftd.ha.cluster import findings
 from raftd.ha.local import files
 from raftd.ha.local.files import Files, SavedLease
-from tests.raftctl.ha.test_reboot import Cluster
+from tests.raftctl.ha.reboot_cluster import Cluster
 from tests.support import canned
 
 
 class Restarting(Cluster):
     """The end of the lease deletes the turn."""
 
-    def __init__(self, daemon):
-        super().__init__(daemon)
+    def __init__(self, fake_node):
+        super().__init__(fake_node)
         self.starts, self.locked = True, False
-        daemon.answers.update(
+        fake_node.answers.update(
             Grant={"lease": 9, "ttl_ms": 300_000, "until_ms": 0}, Revoke=self._revoke
         )
 
@@ -47,8 +47,8 @@ class Restarting(Cluster):
 
 
 @pytest.fixture(autouse=True)
-def cluster(daemon, monkeypatch, tmp_path):
-    cluster = Restarting(daemon)
+def cluster(fake_node, monkeypatch, tmp_path):
+    cluster = Restarting(fake_node)
     monkeypatch.setattr(restart, "RebootHost", lambda: cluster)
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     monkeypatch.setattr(files, "TOP", str(tmp_path))
@@ -110,9 +110,9 @@ def test_a_node_that_does_not_come_back_keeps_the_turn(cluster, raftctl):
     [(3, True, None, 6), (3, True, True, 0), (3, False, None, 0), (15, True, None, 0)],
 )
 def test_a_restart_does_not_cost_a_service_its_lock(
-    raftctl, daemon, tmp_path, ttl_s, runs_here, direct, code
+    raftctl, fake_node, tmp_path, ttl_s, runs_here, direct, code
 ):
-    daemon.answers["List"] = {"leases": [{"id": 1, "direct": direct}]}
+    fake_node.answers["List"] = {"leases": [{"id": 1, "direct": direct}]}
     (tmp_path / "run/raftd-elect").mkdir(parents=True)
     agent = Files("app.service")
     agent.register()

@@ -9,12 +9,12 @@ from raftd.boot_id import compact_boot_id
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.jobs import drop_in, losses
-from tests.raftctl.ha import test_once
-from tests.raftctl.ha.test_once import CLAIM, HOUR_MS
+from tests.raftctl.ha.job_store import CLAIM, HOUR_MS, clock, store
 from tests.raftd.client.answers import item
 from tests.support import canned
 
-clock, store = test_once.clock, test_once.store
+__all__ = ["clock", "store"]
+
 RETRY = (*CLAIM, "--retry", "2")
 
 
@@ -22,6 +22,7 @@ def runs(raftctl):
     return [*map(json.loads, raftctl("jobs", "backup", "-o", "json").text.splitlines())]
 
 
+@pytest.mark.system
 def test_a_failed_run_is_repeated_so_often_and_does_not_move_the_period(raftctl, store):
     for _ in range(3):
         assert raftctl(*RETRY, "--", "false").code == 1
@@ -47,13 +48,13 @@ def test_a_failed_run_is_repeated_so_often_and_does_not_move_the_period(raftctl,
         ({"name": "node4"}, ("same", 3), "node3 is no longer a member"),
     ],
 )
-def test_only_a_lost_run_without_an_end_is_repeated(raftctl, store, daemon, member, boot, lost):
+def test_only_a_lost_run_without_an_end_is_repeated(raftctl, store, fake_node, member, boot, lost):
     store.put(json.dumps({"run": "a", "every_ms": HOUR_MS, "boot": "same"}))
     store.events[0]["node"] = "node3"
     status = store.status({})
     status["status"]["members"].append(canned.member("node3", clock_ms=0) | member)
     key = item("raftd/boots/node3", boot[0]) | {"modified": boot[1]}
-    daemon.answers.update(GetStatus=status, Range={"items": [key], "more": False})
+    fake_node.answers.update(GetStatus=status, Range={"items": [key], "more": False})
     assert runs(raftctl)[0].get("lost") == lost
     assert (f"lost: {lost}" in raftctl("jobs", "backup", columns=200).text) == bool(lost)
     skipped = raftctl(*CLAIM)
@@ -62,6 +63,7 @@ def test_only_a_lost_run_without_an_end_is_repeated(raftctl, store, daemon, memb
     assert ("lost" in runs(raftctl)[-1]) == bool(lost)
 
 
+@pytest.mark.system
 def test_its_own_host_sees_that_raftctl_was_killed(raftctl, store):
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as waits:
         process = f"{losses.this_process().split(':')[0]}:{waits.pid}"

@@ -10,10 +10,12 @@ from raftd.ha.cluster import findings, survey
 from raftd.ha.cluster.session import Session
 from raftd.workloads.status import Status
 from tests.raftctl.conftest import Golden, Raftctl
-from tests.raftctl.ha.units_cluster import Cluster
+from tests.raftctl.ha.units_cluster import Cluster, cluster
 from tests.raftd.client.answers import base64
 from tests.support import canned
-from tests.support.fake_daemon import FakeDaemon
+from tests.support.fake_daemon import InProcessDaemon
+
+__all__ = ["cluster"]
 
 
 def test_a_table_shows_who_runs_a_unit_and_who_is_next(raftctl: Raftctl, golden: Golden) -> None:
@@ -29,10 +31,10 @@ def test_a_standby_that_has_just_failed_is_named(raftctl, cluster):
     assert (row.split()[-1], hint) == ("nobody", "app.service on node2 has failed (signal)")
 
 
-def test_a_unit_whose_agents_have_all_failed_is_listed_with_the_reason(raftctl, daemon):
+def test_a_unit_whose_agents_have_all_failed_is_listed_with_the_reason(raftctl, fake_node):
     cause = "its agent has failed on node1: it is masked"
     found = [{"code": "agent-failed", "subject": "web.service", "cause": cause}]
-    daemon.answers["GetStatus"] = {"status": canned.healthy() | {"findings": found}}
+    fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"findings": found}}
     lines = raftctl("units", columns=100).text.splitlines()
     assert lines[3].split() == ["web.service", "-", "no", "agent", "-", "nobody"]
     assert f"web.service: {cause}" in lines
@@ -92,9 +94,9 @@ def test_a_move_that_is_impossible_changes_nothing(
 
 
 def test_a_move_to_a_host_that_is_off_names_the_real_reason(
-    raftctl: Raftctl, daemon: FakeDaemon
+    raftctl: Raftctl, fake_node: InProcessDaemon
 ) -> None:
-    daemon.answers["GetStatus"] = {"status": canned.one_down()}
+    fake_node.answers["GetStatus"] = {"status": canned.one_down()}
     result = raftctl("units", "move", "app", "node3")
     assert result.code == 6
     assert "node3 cannot run app.service: it does not respond" in result.err
@@ -111,32 +113,32 @@ def test_a_drain_says_what_has_moved_and_what_stays(raftctl: Raftctl, cluster: C
     assert cluster.keys == {}
 
 
-def test_a_drain_names_a_unit_that_has_left_before_the_node_answers(raftctl, cluster, daemon):
+def test_a_drain_names_a_unit_that_has_left_before_the_node_answers(raftctl, cluster, fake_node):
     def drain(_):
         cluster.units["app.service"] = [("node2", "runs"), ("node1", "waits")]
         return {"name": "node1"}
 
-    daemon.answers["Drain"] = drain
+    fake_node.answers["Drain"] = drain
     assert "app.service runs on node2" in raftctl("drain").text
 
 
 def test_an_undrain_writes_nothing_if_only_a_longer_name_is_drained(
-    raftctl: Raftctl, cluster: Cluster, daemon: FakeDaemon
+    raftctl: Raftctl, cluster: Cluster, fake_node: InProcessDaemon
 ) -> None:
     cluster.keys["raftd/drained/node10"] = ""
     assert raftctl("undrain", "node1").code == 0
-    assert not daemon.asked("Delete")
+    assert not fake_node.asked("Delete")
 
 
 def test_a_cluster_without_units_needs_no_quorum_for_a_drain(
-    raftctl: Raftctl, cluster: Cluster, daemon: FakeDaemon
+    raftctl: Raftctl, cluster: Cluster, fake_node: InProcessDaemon
 ) -> None:
     cluster.units = {}
     drained = raftctl("drain", "-o", "json")
     assert json.loads(drained.text) == {"name": "node1", "drained": True, "units": []}
     assert raftctl("undrain").code == 0
-    assert not daemon.asked("Put") + daemon.asked("Delete")
-    assert all(asked["stale"] for asked in daemon.asked("Locks") + daemon.asked("Range"))
+    assert not fake_node.asked("Put") + fake_node.asked("Delete")
+    assert all(asked["stale"] for asked in fake_node.asked("Locks") + fake_node.asked("Range"))
 
 
 def test_a_held_unit_is_listed_once_and_cannot_be_moved(raftctl, cluster):
@@ -168,9 +170,9 @@ def test_a_host_is_needed_for_a_unit_that_is_held_or_works_only_there(cluster, s
     session.close()
 
 
-def test_reset_failed_overwrites_only_the_entries_of_failed_hosts(raftctl, cluster, daemon):
+def test_reset_failed_overwrites_only_the_entries_of_failed_hosts(raftctl, cluster, fake_node):
     asked, done = [], {"succeeded": True, "revision": 1, "failed": [], "results": []}
-    daemon.answers["Txn"] = lambda txn: asked.append(txn) or done
+    fake_node.answers["Txn"] = lambda txn: asked.append(txn) or done
     states = ("runs", "is broken: has failed", "is broken: cannot start: eth1 is down")
     cluster.units = {"app.service": [(f"node{n}", each) for n, each in enumerate(states, 1)]}
     assert raftctl("units", "reset-failed", "app", "node3").text.startswith("no failure")
@@ -200,10 +202,10 @@ def test_an_ip_address_stands_for_its_set(raftctl, cluster, word, unit):
 
 
 @pytest.mark.parametrize("has_others", [True, False])
-def test_a_service_without_a_queue_is_listed_as_down(raftctl, daemon, has_others):
-    cluster = Cluster(daemon)
+def test_a_service_without_a_queue_is_listed_as_down(raftctl, fake_node, has_others):
+    cluster = Cluster(fake_node)
     if not has_others:
         cluster.units.clear()
     down = findings.make("service-down", "critical", "web.service", "the service is down", "")
-    daemon.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [down]}}
+    fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [down]}}
     assert "web.service: the service is down" in raftctl("units").text

@@ -12,10 +12,14 @@ from tests.raftd.client.answers import base64
 __all__ = ["cluster"]
 
 
-def test_only_force_ends_a_hold_from_before_a_restore(raftctl, cluster, daemon):
+def test_only_force_ends_a_hold_from_before_a_restore(raftctl, cluster, fake_node):
     puts = []
-    daemon.answers["Grant"] = lambda asked: {"lease": 7, "ttl_ms": asked["ttl_ms"], "until_ms": 1}
-    daemon.answers["Put"] = lambda asked: puts.append(asked["lease"]) or cluster.put(asked)
+    fake_node.answers["Grant"] = lambda asked: {
+        "lease": 7,
+        "ttl_ms": asked["ttl_ms"],
+        "until_ms": 1,
+    }
+    fake_node.answers["Put"] = lambda asked: puts.append(asked["lease"]) or cluster.put(asked)
     assert "is not held" in raftctl("units", "resume", "--force", "app").text
     report = agents.Report(awaited_holder="node3", obstacles=("node3 held it",))
     cluster.keys[report_of("app.service", 2)] = agents.encode(report)
@@ -27,10 +31,10 @@ def test_only_force_ends_a_hold_from_before_a_restore(raftctl, cluster, daemon):
     assert (cluster.keys[f"{RESUMES}app.service"], puts) == ("node3", [7])
 
 
-def test_force_replaces_the_held_status_of_a_dead_agent(raftctl, cluster, daemon):
+def test_force_replaces_the_held_status_of_a_dead_agent(raftctl, cluster, fake_node):
     txns, done = [], {"succeeded": True, "revision": 9, "failed": [], "results": []}
-    daemon.answers["Txn"] = lambda asked: txns.append(asked) or done
-    daemon.answers["Revoke"] = {"existed": True}
+    fake_node.answers["Txn"] = lambda asked: txns.append(asked) or done
+    fake_node.answers["Revoke"] = {"existed": True}
     cluster.units["app.service"][0] = ("node1", "is held")
     cluster.keys[f"{HOLDS}app.service"] = services.encode(services.Hold("node1", "saved", 7))
     assert "is no longer held" in raftctl("units", "resume", "--force", "app").text

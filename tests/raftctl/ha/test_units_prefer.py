@@ -12,8 +12,8 @@ from raftd.ha.cluster import survey
 from raftd.workloads import preferences
 from raftd.workloads.preferences import Preference
 from raftd.workloads.status import Status
-from tests.raftctl.cluster.test_members import report
-from tests.raftctl.ha.units_cluster import Cluster
+from tests.raftctl.cluster.change_reports import report
+from tests.raftctl.ha.units_cluster import Cluster, poll_in_virtual_time
 from tests.support import canned
 from tests.support.fake_daemon import Error
 
@@ -22,7 +22,7 @@ PREFER = ("units", "prefer", "app")
 
 
 @pytest.fixture(autouse=True)
-def cluster(daemon, monkeypatch):
+def cluster(fake_node, monkeypatch):
     def text(data):
         return a2b_base64(data).decode()
 
@@ -34,9 +34,9 @@ def cluster(daemon, monkeypatch):
                 cluster.keys.pop(text(each["delete"]), None)
         return {"succeeded": True, "revision": 42, "failed": [], "results": []}
 
-    monkeypatch.setattr(survey, "POLL_S", 0.0)
-    cluster = Cluster(daemon)
-    daemon.answers["Txn"] = txn
+    poll_in_virtual_time(monkeypatch)
+    cluster = Cluster(fake_node)
+    fake_node.answers["Txn"] = txn
     return cluster
 
 
@@ -66,7 +66,7 @@ def test_a_preference_decides_who_is_next(raftctl, cluster):
         (("app", "node1", "node1"), 2),
         (("app", "node1", "--return-after", "soon"), 2),
         (("app", "node9"), 5),
-        (("no-such-unit", "node1"), 5),
+        pytest.param(("no-such-unit", "node1"), 5, marks=pytest.mark.system),
     ],
 )
 def test_a_wrong_preference_is_not_stored(raftctl, cluster, words, code):
@@ -83,10 +83,10 @@ def test_a_move_suspends_the_return_until_the_next_preference(raftctl, cluster):
     assert preferences.decode(cluster.keys[KEY]).returns
 
 
-def test_a_drain_that_holds_up_a_failback_is_reported(raftctl, cluster, daemon):
+def test_a_drain_that_holds_up_a_failback_is_reported(raftctl, cluster, fake_node):
     status = canned.healthy()
     status["members"][1]["drained"] = True
-    daemon.answers["GetStatus"] = {"status": status}
+    fake_node.answers["GetStatus"] = {"status": status}
     cluster.keys["raftd/drained/node2"] = ""
     hint = "app.service does not fail back until you run `raftctl undrain node2`"
     assert hint not in raftctl(*PREFER, "node2").text
@@ -108,12 +108,12 @@ def test_a_standby_that_cannot_start_is_none(raftctl, cluster):
 
 @pytest.mark.parametrize("words", [("units", "move", "app", "node2"), ("drain", "node1")])
 def test_nobody_waits_for_ever_for_a_holder_with_a_full_disk(
-    raftctl, daemon, cluster, monkeypatch, words
+    raftctl, fake_node, cluster, monkeypatch, words
 ):
     monkeypatch.setattr(survey, "NODE_CHECK_S", 0.0)
     monkeypatch.setattr(cluster, "_move", lambda: None)
     members = [canned.member("node1", problem="its disk is full")]
-    daemon.answers["GetStatus"] = {"status": canned.healthy() | {"members": members}}
+    fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"members": members}}
     result = raftctl(*words)
     assert (result.code, "its disk is full" in result.err) == (ExitCode.OUTCOME_UNKNOWN, True)
 
@@ -128,7 +128,7 @@ def test_only_a_unit_without_agents_is_forgotten(raftctl, cluster):
 
 
 @pytest.fixture
-def removals(daemon, cluster):
+def removals(fake_node, cluster):
     """Who had app.service at each removal."""
     done = []
 
@@ -138,7 +138,7 @@ def removals(daemon, cluster):
         done.append(cluster.units["app.service"][0][0])
         return report(index=17)
 
-    daemon.answers["ChangeMembers"] = change
+    fake_node.answers["ChangeMembers"] = change
     return done
 
 
@@ -156,20 +156,20 @@ def test_units_move_before_their_member_is_removed(raftctl, cluster, removals):
 
 @pytest.mark.parametrize("fails", [False, True])
 def test_a_unit_that_does_not_move_prevents_no_removal(
-    raftctl, daemon, cluster, removals, monkeypatch, fails
+    raftctl, fake_node, cluster, removals, monkeypatch, fails
 ):
     monkeypatch.setattr(members_units, "MOVE_TIMEOUT_S", 0.0)
     monkeypatch.setattr(cluster, "_move", lambda: None)
     if fails:
-        daemon.answers["Txn"] = Error("io.raftd.KV.NoQuorum", {"reason": "no leader"})
+        fake_node.answers["Txn"] = Error("io.raftd.KV.NoQuorum", {"reason": "no leader"})
     result = raftctl("members", "remove", "node1", "-o", "json")
     assert (result.code, removals) == (0, ["node1"])
     stays = {"unit": "app.service", "node": "node1", "state": "runs"}
     assert json.loads(result.text)["units"] == [stays]
 
 
-def test_a_removal_warns_if_the_services_of_the_member_are_unknown(raftctl, daemon, removals):
-    daemon.answers["Locks"] = Error("io.raftd.Leases.Busy", {"reason": "too many calls"})
+def test_a_removal_warns_if_the_services_of_the_member_are_unknown(raftctl, fake_node, removals):
+    fake_node.answers["Locks"] = Error("io.raftd.Leases.Busy", {"reason": "too many calls"})
     result = raftctl("members", "remove", "node1", "--dry-run")
     assert result.code == 0
     assert "cannot determine which services run on node1" in result.err
@@ -181,14 +181,14 @@ def test_a_replacement_announces_the_interruption(raftctl, removals):
 
 
 @pytest.fixture
-def dead_holder(daemon, cluster):
+def dead_holder(fake_node, cluster):
     """node3 holds app.service and is dead. Its lease expires after a few queries."""
     cluster.units["app.service"] = [("node3", "runs"), ("node2", "waits")]
     members = [
         each | {"reachable": each["name"] != "node3"} for each in canned.healthy()["members"]
     ]
-    daemon.answers["GetStatus"] = {"status": canned.healthy() | {"members": members}}
-    daemon.answers["List"] = {"leases": [{"id": 3, "ttl_ms": 60_000}]}
+    fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"members": members}}
+    fake_node.answers["List"] = {"leases": [{"id": 3, "ttl_ms": 60_000}]}
     queries = itertools.count()
 
     def locks(asked):
@@ -196,7 +196,7 @@ def dead_holder(daemon, cluster):
             del cluster.units["app.service"][0]
         return cluster.locks(asked)
 
-    daemon.answers["Locks"] = locks
+    fake_node.answers["Locks"] = locks
 
 
 @pytest.mark.parametrize("action", ["remove", "demote"])
@@ -207,25 +207,25 @@ def test_a_change_waits_for_a_pending_failover(raftctl, removals, dead_holder, a
     assert ("app.service has moved to node2" in result.text) == (action == "remove")
 
 
-def test_the_wait_for_a_failover_is_bounded(raftctl, daemon, cluster, removals, dead_holder):
-    daemon.answers["Locks"] = cluster.locks
+def test_the_wait_for_a_failover_is_bounded(raftctl, fake_node, cluster, removals, dead_holder):
+    fake_node.answers["Locks"] = cluster.locks
     result = raftctl("members", "remove", "node3", "--timeout", "0.3")
     assert (result.code, removals, "waiting" in result.err) == (0, ["node3"], True)
 
 
 @pytest.mark.parametrize("case", ["held", "no standby", "dry run", "refused"])
-def test_a_change_does_not_wait_in_vain(raftctl, daemon, cluster, removals, dead_holder, case):
+def test_a_change_does_not_wait_in_vain(raftctl, fake_node, cluster, removals, dead_holder, case):
     if case == "held":
         cluster.units["app.service"][0] = ("node3", Status.HELD_SILENT)
     elif case == "no standby":
         del cluster.units["app.service"][1]
     elif case == "refused":
-        daemon.answers["ChangeMembers"] = report(refused="another change is in progress")
+        fake_node.answers["ChangeMembers"] = report(refused="another change is in progress")
     result = raftctl("members", "remove", "node3", *["--dry-run"] * (case == "dry run"))
     assert (result.code, "waiting" in result.err) == (6 if case == "refused" else 0, False)
 
 
-def test_the_table_says_when_the_state_of_a_holder_is_outdated(raftctl, daemon):
+def test_the_table_says_when_the_state_of_a_holder_is_outdated(raftctl, fake_node):
     down = {"code": "service-down", "subject": "app.service", "cause": "the service may be down"}
-    daemon.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [down]}}
+    fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [down]}}
     assert "app.service: the service may be down" in raftctl("units").text

@@ -7,10 +7,13 @@ from typing import Any
 
 import pytest
 
+from raftctl.commands.cluster import members_units
+from raftctl.commands.ha import eviction, units_hold
 from raftd.ha.cluster import survey
+from tests.raftctl.clock import Clock
 from tests.raftd.client.answers import base64
 from tests.support import canned
-from tests.support.fake_daemon import FakeDaemon, Parameters
+from tests.support.fake_daemon import AnswerTable, InProcessDaemon, Parameters
 
 NOON_MS = 1_763_899_200_000
 
@@ -19,7 +22,7 @@ class Cluster:
     """A store with the candidates for units. app.service moves to node2 if an administrator wants
     that."""
 
-    def __init__(self, daemon: FakeDaemon) -> None:
+    def __init__(self, daemon: AnswerTable) -> None:
         self.units = {
             "app.service": [("node1", "runs"), ("node2", "waits")],
             "db.service": [("node2", "has failed (exit-code)")],
@@ -81,6 +84,13 @@ def _claim(lock: str, node: str, process: str, before: int) -> dict[str, Any]:
 
 
 @pytest.fixture(autouse=True)
-def cluster(daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch) -> Cluster:
-    monkeypatch.setattr(survey, "POLL_S", 0.0)
-    return Cluster(daemon)
+def cluster(fake_node: InProcessDaemon, monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    poll_in_virtual_time(monkeypatch)
+    return Cluster(fake_node)
+
+
+def poll_in_virtual_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Give the commands that wait for agents a clock that moves only when they sleep."""
+    clock = Clock()
+    for module in (survey, eviction, units_hold, members_units):
+        monkeypatch.setattr(module, "time", clock)

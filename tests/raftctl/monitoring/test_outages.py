@@ -17,7 +17,7 @@ from raftd.errors import CallFailed
 from raftd.ha.base.margins import Margins
 from raftd.ha.cluster.encoding import wire
 from raftd.workloads.keys import UNITS
-from tests.raftctl.monitoring.test_explain import FIRST, LOCK, serve
+from tests.raftctl.monitoring.unit_history import FIRST, LOCK, serve
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_nodes import ADMIN
 from tests.raftd.ha.agent.steps import CHECK, hold, move_request, resume, seeds, three

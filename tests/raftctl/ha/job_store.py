@@ -1,0 +1,68 @@
+"""A fake cluster with the key of one job and its history, for the tests of `raftctl once`."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from raftd.ha.jobs import claims
+from tests.raftctl.clock import Clock
+from tests.raftd.client.answers import base64, event
+from tests.support import canned
+from tests.support.fake_daemon import AnswerTable, Error, InProcessDaemon, Parameters
+
+CLAIM = ("once", "backup", "--every", "1h")
+HOUR_MS = 3_600_000
+UNKNOWN = Error("io.raftd.KV.OutcomeUnknown", {"reason": "silence"})
+NO_QUORUM = Error("io.raftd.KV.NoQuorum", {"reason": "no leader"})
+
+
+class Store:
+    """One key, as a cluster has it. The leader's clock is `ahead_ms` ahead of this host's."""
+
+    def __init__(self, daemon: AnswerTable, clock: Clock) -> None:
+        self.clock = clock
+        self.ahead_ms: int | None = 0
+        self.others_ahead_ms: tuple[int, ...] = ()
+        self.events: list[dict[str, Any]] = []
+        daemon.answers.update(History=self.history, Txn=self.txn, GetStatus=self.status)
+
+    def put(self, value: str | None) -> None:
+        revision = len(self.events) + 7
+        now_ms = self.clock.ms + (self.ahead_ms or 0)
+        new = event(revision, "raftd/jobs/backup", value) | {"time_ms": now_ms, "node": "node2"}
+        self.events.insert(0, new)
+
+    def history(self, asked: Parameters) -> Parameters:
+        return {"events": self.events[: asked["limit"]], "more": False, "trimmed": 0}
+
+    def txn(self, asked: Parameters) -> Parameters:
+        (put,) = asked["then"]
+        assert put["put"] == base64("raftd/jobs/backup")
+        exists = bool(self.events) and self.events[0]["value"] is not None
+        unchanged = {"key": put["put"], "modified": self.events[0]["revision"] if exists else 0}
+        succeeded = all(compare == unchanged for compare in asked["compare"])
+        if succeeded:
+            self.put("")
+            self.events[0]["value"] = put["value"]
+        return {"succeeded": succeeded, "revision": 0, "failed": [], "results": []}
+
+    def status(self, _: Parameters) -> Parameters:
+        clocks = {"node2": self.ahead_ms}
+        clocks |= {f"node{number}": ms for number, ms in enumerate(self.others_ahead_ms, 3)}
+        members = [canned.member(name, clock_ms=ms) for name, ms in clocks.items()]
+        return {"status": canned.healthy() | {"members": members}}
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
+    clock = Clock()
+    monkeypatch.setattr(claims, "time", clock)
+    monkeypatch.delenv("INVOCATION_ID", raising=False)
+    return clock
+
+
+@pytest.fixture
+def store(fake_node: InProcessDaemon, clock: Clock) -> Store:
+    return Store(fake_node, clock)

@@ -1,0 +1,141 @@
+"""A fake host and cluster for the tests of `raftctl reboot` and `raftctl restart`."""
+
+from __future__ import annotations
+
+import json
+import os
+from binascii import a2b_base64
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from raftctl.commands.ha import reboot
+from raftd.ha.base.failure import Failure
+from raftd.ha.reboot.this_host import RebootHost
+from tests.support import canned
+from tests.support.fake_daemon import InProcessDaemon
+
+NOON = 1_763_899_200.0
+NEEDED = ("reboot", "--when-needed")
+NIGHTS = (*NEEDED, "--window", "02:00-05:00")
+JOB = "ExecCondition={ argv[]=raftctl once b --every 1h }\nId=b.service\nInvocationID=abc"
+"""What `systemctl show` prints for a running job."""
+
+
+class Cluster(RebootHost):
+    """The host of node1, with a clock that moves only when it sleeps, and the key raftd/reboot.
+
+    `done` has what happened to the host and to the key, in order. `later` is called when the host
+    sleeps.
+    """
+
+    def __init__(self, fake_node: InProcessDaemon) -> None:
+        super().__init__()
+        self.now = NOON
+        self.boot = "boot1"
+        self.needed = True
+        self.enabled = True
+        self.installing = False
+        self.inhibiting = []
+        self.services = ""
+        self.alone = True
+        self.check: str | None = None
+        self.reboots = True
+        self.stopping = False
+        self.turn: dict[str, Any] | None = None
+        self.revision = 7
+        self.turn_ms = 0
+        self.status = canned.healthy()
+        self.done: list[str] = []
+        self.later: Callable[[], None] = lambda: None
+        fake_node.answers.update(
+            GetStatus=lambda _: {"status": self.status},
+            History=lambda _: {"events": self._events(), "more": False, "trimmed": 0},
+            Txn=self._txn,
+            Drain=lambda _: self._note("drain"),
+            Undrain=lambda _: self._note("undrain"),
+        )
+
+    def _note(self, what: str) -> dict[str, str]:
+        self.done.append(what)
+        return {"name": "node1"}
+
+    def has_turn(self, node: str, minutes: float = 0, **fields: Any) -> None:
+        self.turn = {"node": node, "boot": "boot1", "drained": False} | fields
+        self.revision += 1
+        self.turn_ms = int((self.now - minutes * 60) * 1000)
+
+    def _events(self) -> list[dict[str, Any]]:
+        value = None if self.turn is None else canned.base64(json.dumps(self.turn).encode())
+        return [{"revision": self.revision, "value": value, "time_ms": self.turn_ms}]
+
+    def _txn(self, asked: dict[str, Any]) -> dict[str, Any]:
+        (operation,) = asked["then"]
+        revision = 0 if self.turn is None else self.revision
+        succeeded = all(compare["modified"] == revision for compare in asked["compare"])
+        if succeeded and "delete" in operation:
+            self.done.append("free")
+            self.turn = None
+        elif succeeded:
+            self.done.append("take")
+            value = json.loads(a2b_base64(operation["value"]))
+            self.has_turn(value.pop("node"), **value)
+        return {"succeeded": succeeded, "revision": self.revision, "failed": [], "results": []}
+
+    def time(self) -> float:
+        return self.now
+
+    def monotonic(self) -> float:
+        return self.now - NOON
+
+    def sleep(self, seconds: float) -> None:
+        self.now += seconds
+        self.later()
+
+    def boot_id(self) -> str:
+        return self.boot
+
+    def needs_reboot(self) -> bool:
+        return self.needed
+
+    def try_lock(self) -> bool:
+        return self.alone
+
+    def block_installing(self) -> bool:
+        return not self.installing
+
+    def allow_installing(self) -> None:
+        self._note("allow apt")
+
+    def inhibitors(self):
+        return json.dumps({"data": [self.inhibiting]})
+
+    def busy_services(self):
+        return self.services
+
+    def is_timer_enabled(self) -> bool:
+        return self.enabled
+
+    def start_obstacle(self, node, *, at_boot):
+        return None
+
+    def failing_check(self) -> str | None:
+        self.done.append("check")
+        return self.check
+
+    def is_stopping(self) -> bool:
+        return self.stopping
+
+    def reboot(self) -> None:
+        if not self.reboots:
+            raise Failure("`systemctl reboot` has failed")
+        self.done.append("reboot")
+
+
+@pytest.fixture(autouse=True)
+def cluster(fake_node: InProcessDaemon, monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    cluster = Cluster(fake_node)
+    monkeypatch.setattr(reboot, "RebootHost", lambda: cluster)
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    return cluster
