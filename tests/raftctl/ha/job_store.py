@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 import pytest
 
+from raftd.ha.cluster.encoding import from_wire
 from raftd.ha.jobs import claims
 from tests.raftctl.clock import Clock
 from tests.raftd.client.answers import base64, event
@@ -14,6 +16,8 @@ from tests.support.fake_daemon import AnswerTable, Error, InProcessDaemon, Param
 
 CLAIM = ("once", "backup", "--every", "1h")
 HOUR_MS = 3_600_000
+OTHER_RUN = {"run": "other", "every_ms": HOUR_MS}
+"""The record of a run that another host has claimed."""
 UNKNOWN = Error("io.raftd.KV.OutcomeUnknown", {"reason": "silence"})
 NO_QUORUM = Error("io.raftd.KV.NoQuorum", {"reason": "no leader"})
 
@@ -34,6 +38,10 @@ class Store:
         new = event(revision, "raftd/jobs/backup", value) | {"time_ms": now_ms, "node": "node2"}
         self.events.insert(0, new)
 
+    def record(self) -> dict[str, Any]:
+        """The current value of the key."""
+        return json.loads(from_wire(self.events[0]["value"]))
+
     def history(self, asked: Parameters) -> Parameters:
         return {"events": self.events[: asked["limit"]], "more": False, "trimmed": 0}
 
@@ -47,6 +55,10 @@ class Store:
             self.put("")
             self.events[0]["value"] = put["value"]
         return {"succeeded": succeeded, "revision": 0, "failed": [], "results": []}
+
+    def txn_after_another_claim(self, asked: Parameters) -> Parameters:
+        self.put(json.dumps(OTHER_RUN))
+        return self.txn(asked)
 
     def status(self, _: Parameters) -> Parameters:
         clocks = {"node2": self.ahead_ms}

@@ -46,9 +46,11 @@ class Cluster(RebootHost):
         self.turn: dict[str, Any] | None = None
         self.revision = 7
         self.turn_ms = 0
+        self.turn_lease: int | None = None
         self.status = canned.healthy()
         self.done: list[str] = []
         self.later: Callable[[], None] = lambda: None
+        self._interfere: Callable[[], object] | None = None
         fake_node.answers.update(
             GetStatus=lambda _: {"status": self.status},
             History=lambda _: {"events": self._events(), "more": False, "trimmed": 0},
@@ -71,6 +73,9 @@ class Cluster(RebootHost):
         return [{"revision": self.revision, "value": value, "time_ms": self.turn_ms}]
 
     def _txn(self, asked: dict[str, Any]) -> dict[str, Any]:
+        if self._interfere is not None:
+            self._interfere()
+            self._interfere = None
         (operation,) = asked["then"]
         revision = 0 if self.turn is None else self.revision
         succeeded = all(compare["modified"] == revision for compare in asked["compare"])
@@ -79,9 +84,14 @@ class Cluster(RebootHost):
             self.turn = None
         elif succeeded:
             self.done.append("take")
+            self.turn_lease = operation.get("lease")
             value = json.loads(a2b_base64(operation["value"]))
             self.has_turn(value.pop("node"), **value)
         return {"succeeded": succeeded, "revision": self.revision, "failed": [], "results": []}
+
+    def before_next_txn(self, interfere: Callable[[], object]) -> None:
+        """Call `interfere` between the command's read of the turn and its next write."""
+        self._interfere = interfere
 
     def time(self) -> float:
         return self.now

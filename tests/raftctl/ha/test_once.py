@@ -104,6 +104,16 @@ def test_an_election_only_delays_the_answer(
     assert raftctl(*CLAIM).code == 0
 
 
+@pytest.mark.parametrize(("every", "limit_s"), [("100s", 10), ("1h", 30)])
+def test_a_job_waits_for_a_quorum_for_a_tenth_of_its_period_up_to_30_seconds(
+    raftctl: Raftctl, store: Store, fake_node: InProcessDaemon, every: str, limit_s: int
+) -> None:
+    fake_node.answers["History"] = NO_QUORUM
+    assert raftctl("once", "backup", "--every", every).code == ExitCode.CANNOT_TELL
+    waited_s = (store.clock.ms - canned.NOW_MS) / 1000
+    assert limit_s - 1 < waited_s <= limit_s
+
+
 @pytest.mark.parametrize("ahead_ms", [HOUR_MS // 10 + 1, -HOUR_MS // 10 - 1])
 def test_if_clocks_differ_too_much_nobody_can_tell(
     raftctl: Raftctl, store: Store, ahead_ms: int
@@ -314,6 +324,7 @@ def test_systemd_is_told_to_ask_before_it_starts_a_service(
     file = tmp_path / "backup.service.d" / "once.conf"
     assert raftctl("once", "--install", word, "--every", "20h").code == 0
     assert "raftctl once backup --every 20h ||" in file.read_text()
+    assert "|| exit $$(($$? == 123 ? 123 : 255))" in file.read_text()
     assert raftctl("once", "--uninstall", word).code == 0
     assert not file.exists()
     assert raftctl("once", "--uninstall", word).code == ExitCode.NOT_FOUND

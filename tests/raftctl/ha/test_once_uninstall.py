@@ -4,7 +4,7 @@ import pytest
 
 from raftd.ha.jobs import claims, drop_in
 from tests.raftctl.clock import Clock
-from tests.raftctl.ha.job_store import CLAIM, HOUR_MS, NO_QUORUM, Store
+from tests.raftctl.ha.job_store import CLAIM, HOUR_MS, NO_QUORUM, OTHER_RUN, Store
 
 UNINSTALL = ("once", "--uninstall", "dump")
 
@@ -64,3 +64,12 @@ def test_a_kept_record_is_reported(raftctl, fake_node, store, tmp_path, reason):
     assert reason in done.err
     assert "`raftctl kv delete raftd/jobs/backup`" in done.err
     assert not (tmp_path / "dump.service.d").exists()
+
+
+def test_a_run_that_is_claimed_concurrently_keeps_its_record(raftctl, fake_node, store):
+    raftctl(*CLAIM)
+    raftctl(*CLAIM, "--ended")
+    fake_node.answers["Grant"] = {"lease": 9, "ttl_ms": HOUR_MS, "until_ms": 0}
+    fake_node.answers["Txn"] = store.txn_after_another_claim
+    assert raftctl(*UNINSTALL).code == 0
+    assert store.record() == OTHER_RUN

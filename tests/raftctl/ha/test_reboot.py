@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from raftctl.parsing import window
+from raftd.ha.cluster import findings
 from tests.raftctl.conftest import Raftctl
 from tests.raftctl.ha.reboot_cluster import NEEDED, NIGHTS, NOON, Cluster, cluster
 from tests.support import canned
@@ -213,6 +214,38 @@ def test_another_host_can_be_faster(
     assert cluster.done == ["allow apt"], "it may have to wait for long"
     assert cluster.turn is not None
     assert cluster.turn["node"] == "node2"
+
+
+def test_a_host_does_not_release_a_turn_that_another_host_has_just_taken(cluster, raftctl):
+    """An administrator has deleted the key while this host was running its checks."""
+    cluster.has_turn("node1")
+    cluster.boot = "boot2"
+    cluster.needed = False
+    cluster.before_next_txn(lambda: cluster.has_turn("node2"))
+    assert raftctl(*NEEDED).code == 0
+    assert cluster.turn == {"node": "node2", "boot": "boot1", "drained": False}
+
+
+def test_the_turn_of_a_reboot_never_expires(cluster, raftctl):
+    raftctl(*NEEDED)
+    assert (cluster.done[0], cluster.turn_lease) == ("take", None)
+
+
+@pytest.mark.parametrize(
+    "code", ["next-start-fails", "link-blocked", "data-deleted", "unit-not-enabled"]
+)
+def test_a_host_whose_node_would_not_come_back_refuses_to_reboot(cluster, raftctl, code):
+    finding = findings.make(code, "warning", "node1", "the cause", "the command", "node1")
+    cluster.status["findings"] = [finding | {"blocks_reboot": True}]
+    assert (raftctl(*NEEDED).code, cluster.done) == (6, [])
+
+
+def test_a_host_refuses_to_reboot_if_an_upgraded_node_would_not_start(cluster, raftctl):
+    cluster.status["members"][0]["version"] = "0.1.0"
+    cluster.start_obstacle = lambda _node, at_boot: "its configuration is invalid"
+    result = raftctl(*NEEDED)
+    assert (result.code, cluster.done) == (6, [])
+    assert "node1 would not come back: its configuration is invalid" in result.err
 
 
 def test_the_timer_leaves_it_to_a_person_who_waits(cluster: Cluster, raftctl: Raftctl) -> None:

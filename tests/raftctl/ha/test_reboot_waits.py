@@ -2,8 +2,11 @@
 
 import pytest
 
+from raftd.boot_id import compact_boot_id
 from raftd.ha.cluster import survey
+from raftd.ha.jobs import claims, losses
 from raftd.ha.reboot import steps
+from raftd.workloads.jobs import Run
 from raftd.workloads.services import Candidate
 from tests.raftctl.ha.reboot_cluster import JOB, NEEDED, cluster
 
@@ -32,6 +35,14 @@ def test_a_job_that_begins_during_the_drain(cluster, raftctl, monkeypatch):
     monkeypatch.setenv("INVOCATION_ID", "abc")
     raftctl(*NEEDED)
     assert cluster.done[-1] == "reboot", "a job does not wait for itself"
+
+
+def test_a_reboot_waits_for_a_cron_job_on_this_host(cluster, raftctl, monkeypatch):
+    run = Run("a", "node1", 3_600_000, 0, 7, boot=compact_boot_id(), process=losses.this_process())
+    monkeypatch.setattr(claims, "names", lambda _: ["backup"])
+    monkeypatch.setattr(claims, "last_run", lambda *_: run)
+    assert raftctl(*NEEDED).text == "the job backup is running on this host\n"
+    assert cluster.done == []
 
 
 def test_a_service_that_does_not_run_after_the_drain(cluster, raftctl, monkeypatch):

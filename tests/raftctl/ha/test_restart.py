@@ -139,3 +139,34 @@ def test_only_a_definite_obstacle_on_this_host_prevents_a_restart(cluster, raftc
         cluster.status["findings"] = [found | {"blocks_reboot": is_here, "muted": True}]
         cluster.done.clear()
         assert (raftctl("restart").code, bool(cluster.done)) == (status, not status), code
+
+
+def test_a_node_is_not_restarted_if_another_host_takes_the_turn_first(cluster, raftctl, fake_node):
+    cluster.before_next_txn(lambda: cluster.has_turn("node2", boot=""))
+    fake_node.answers["Revoke"] = {"existed": True}  # This lease has no key.
+    assert (raftctl("restart", "--wait", "0").code, cluster.done) == (6, [])
+    assert cluster.turn["node"] == "node2"
+
+
+def test_an_obstacle_that_appears_while_the_turn_is_taken_prevents_the_restart(cluster, raftctl):
+    finding = findings.make("next-start-fails", "warning", "node1", "cause", "command", "node1")
+    obstacles = [finding | {"blocks_reboot": True}]
+    cluster.before_next_txn(lambda: cluster.status.update(findings=obstacles))
+    assert (raftctl("restart").code, cluster.done) == (6, ["take", "free"])
+
+
+def test_an_unhealthy_node_keeps_the_turn_until_its_lease_expires(cluster, raftctl):
+    cluster.restart = lambda _: cluster.status["members"][0].update(problem="the disk is full")
+    result = raftctl("restart")
+    assert (result.code, cluster.done, cluster.turn_lease) == (1, ["take"], 9)
+    assert "is not healthy: node1: the disk is full" in result.err
+
+
+def test_a_node_is_not_restarted_during_a_shutdown(cluster, raftctl):
+    cluster.stopping = True
+    assert (raftctl("restart").code, cluster.done) == (6, [])
+
+
+def test_a_restart_waits_for_another_restart_or_reboot_on_this_host(cluster, raftctl):
+    cluster.alone = False
+    assert (raftctl("restart", "--wait", "0").code, cluster.done) == (6, [])
