@@ -87,9 +87,15 @@ def reports(
     session: Session, queues: Mapping[str, list[Candidate]]
 ) -> dict[tuple[str, str], agents.Report]:
     """Return the candidates' reports by unit and node. A missing one is empty. Raises Failure."""
-    found = below(session, AGENTS, {"stale": True}) if queues else {}
-    keys = {(unit, e.node): report_of(unit, e.lease) for unit in queues for e in queues[unit]}
-    return {k: agents.decode(found.get(key.removeprefix(AGENTS), "")) for k, key in keys.items()}
+    if not queues:
+        return {}
+    stored = below(session, AGENTS, {"stale": True})
+    by_candidate = {}
+    for unit, queue in queues.items():
+        for candidate in queue:
+            key = report_of(unit, candidate.lease).removeprefix(AGENTS)
+            by_candidate[unit, candidate.node] = agents.decode(stored.get(key, ""))
+    return by_candidate
 
 
 def leases(session: Session) -> dict[int, dict[str, Any]]:
@@ -124,19 +130,20 @@ def unit_named(session: Session, word: str) -> str:
             session.close()  # A command that needs the node reconnects, and reports the error.
         return name
     recorded = elected(session)
-    found = {name for name in recorded if ip_of(name) == ip}
-    for key, value in () if found else below(session, AGENTS, {"stale": True}).items():
-        if ip in map(ip_of, agents.decode(value).units):
-            found.add(key.rpartition("/")[0])
-    if len(found) > 1:
-        message = f"{' and '.join(sorted(found))} contain {ip}: specify one of these units"
+    matches = {name for name in recorded if ip_of(name) == ip}
+    if not matches:  # The address may be part of another unit's set, which only its reports show.
+        for key, value in below(session, AGENTS, {"stale": True}).items():
+            if ip in map(ip_of, agents.decode(value).units):
+                matches.add(key.rpartition("/")[0])
+    if len(matches) > 1:
+        message = f"{' and '.join(sorted(matches))} contain {ip}: specify one of these units"
         raise Failure(message, ExitCode.USAGE)
-    if not found and f"{word}.service" in recorded:
+    if matches:
+        return matches.pop()
+    if f"{word}.service" in recorded:
         return elected_name(word)  # a service that is named after an address
-    if not found:
-        message = f"no elected unit has the address {ip}: run `raftctl units` to list units"
-        raise Failure(message, ExitCode.NOT_FOUND)
-    return found.pop()
+    message = f"no elected unit has the address {ip}: run `raftctl units` to list units"
+    raise Failure(message, ExitCode.NOT_FOUND)
 
 
 def ip_in(word: str) -> str:
@@ -173,9 +180,10 @@ def do(session: Session, call: Call[T]) -> T:
 def forget(session: Session, name: str) -> bool:
     """Delete the records of a unit, and return whether it had any. Raises Failure."""
     prefixes = (SERVICES, HOLDERS, PREFERENCES, MOVES)
-    if known := [Delete(f"{each}{name}") for each in prefixes if name in below(session, each)]:
-        do(session, calls.txn(Txn([], known)))
-    return bool(known)
+    deletions = [Delete(prefix + name) for prefix in prefixes if name in below(session, prefix)]
+    if deletions:
+        do(session, calls.txn(Txn([], deletions)))
+    return bool(deletions)
 
 
 def until(
@@ -186,14 +194,18 @@ def until(
     The units in `leaving` should move off `node`. Raises Failure if that node is too unhealthy to
     pass the request on to its agents."""
     check_at = time.monotonic() + NODE_CHECK_S
-    while (found := evaluate(now := Survey(session))) is None:
+    while True:
+        cluster = Survey(session)
+        result = evaluate(cluster)
+        if result is not None:
+            return result
         if time.monotonic() >= check_at:
             check_at = time.monotonic() + NODE_CHECK_S
             for unit in leaving:
-                if (holder := now.runs(unit)) and holder.node == node:
+                holder = cluster.runs(unit)
+                if holder is not None and holder.node == node:
                     _check_node(session, node, unit)
         time.sleep(POLL_S)
-    return found
 
 
 def _check_node(session: Session, node: str, unit: str) -> None:

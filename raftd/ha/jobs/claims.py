@@ -137,19 +137,18 @@ class Job:
         """Return the cluster's current time, and whether it comes from the leader's clock."""
         own_ms = time.time_ns() // 1_000_000
         leader = status.get("leader")
-        ahead = {each["name"]: each.get("clock_ms") for each in status["members"]}
-        ahead_ms = ahead.get(leader or "")
+        offsets_ms = {member["name"]: member.get("clock_ms") for member in status["members"]}
+        ahead_ms = offsets_ms.get(leader or "")  # how far the leader's clock is ahead of this one
         if ahead_ms is None:
             raise Failure("no quorum: this node has no known leader", ExitCode.NO_QUORUM)
-        known = [each for each in ahead.values() if each is not None]
-
-        def most_agree(with_ms: int) -> bool:
-            return sum(self._is_close(each - with_ms) for each in known) * 2 > len(known)
-
-        if most_agree(0):
-            agreed_ms, leaders_ms = clocks.agreed_ms(own_ms, known), own_ms + ahead_ms
-            is_right = abs(leaders_ms - agreed_ms) <= _SKEW_MS and self._is_close(ahead_ms)
-            return (leaders_ms if is_right else agreed_ms), is_right
+        known = [offset_ms for offset_ms in offsets_ms.values() if offset_ms is not None]
+        close = [offset_ms for offset_ms in known if self._is_close(offset_ms)]
+        if len(close) * 2 > len(known):  # Most clocks agree with this host's clock.
+            agreed_ms = clocks.agreed_ms(own_ms, known)
+            leaders_ms = own_ms + ahead_ms
+            if abs(leaders_ms - agreed_ms) <= _SKEW_MS and self._is_close(ahead_ms):
+                return leaders_ms, True
+            return agreed_ms, False
         if self._is_close(ahead_ms):
             raise Failure(
                 f"the clock of the leader {leader} disagrees with most hosts: run `raftctl status`"
@@ -161,6 +160,7 @@ class Job:
         )
 
     def _is_close(self, difference_ms: int) -> bool:
+        """Return whether two clocks differ by at most a tenth of the period."""
         return abs(difference_ms) * 10 <= self._every_ms
 
     def _replace(self, last: Run | None, record: dict[str, Any], **options: int) -> bool:

@@ -47,15 +47,16 @@ class Steps:
         `why_not` returns why this host should not reboot now, or None."""
         if not self._host.try_lock():
             raise Postponed("another `raftctl reboot` is running on this host")
-        turn, status = turns.read(self._session), self._status()
+        turn = turns.read(self._session)
+        status = self._status()
         name = status["node"]
         if turn is not None and turn.node == name and turn.boot != self._host.boot_id():
             self._finish(turn)
             turn = None
-        ours = turn if turn is not None and turn.node == name else None
+        ours, theirs = _ours_and_theirs(turn, status)
         if ours is not None and self._host.is_stopping():
             raise Postponed("this host is already rebooting")
-        theirs = turn if turn is not None and turns.is_in_use(turn, status) and not ours else None
+        # An overdue turn is reported even by a host that does not need to reboot.
         if theirs is not None and is_overdue(theirs, self._now_ms(status)):
             message = f"{turns.describe(theirs, status)}; {turns.FREE_IT}"
             raise Failure(message, ExitCode.REFUSED)
@@ -66,7 +67,8 @@ class Steps:
             return
         if theirs is not None:
             raise Postponed(turns.describe(theirs, status))
-        ours = ours or self._take(turn, name)
+        if ours is None:
+            ours = self._take(turn, name)
         try:
             self._reboot(ours)
         except Postponed:
@@ -85,6 +87,9 @@ class Steps:
         self._say("rebooted", f"{turn.node} has rebooted and is healthy: the next host may reboot")
 
     def _take(self, before: Turn | None, name: str) -> Turn:
+        """Take the turn if this host can reboot, and return the stored turn.
+
+        `before` is the turn that the key contained when it was read, if any."""
         comeback.check(self._status(), self._host, reboots=True)
         status = wait_until_none(self._session, self._host, why_unsafe_to_stop)
         self._check_idle(name)
@@ -99,11 +104,12 @@ class Steps:
         return turn
 
     def _reboot(self, turn: Turn) -> None:
+        """Drain the node and reboot the host. After an error, release the turn, unless the host
+        may be shutting down."""
         may_be_stopping = False
         try:
-            wait_until_none(
-                self._session, self._host, why_unsafe_to_stop
-            )  # again, now with the turn
+            # A member may have failed since the check that preceded taking the turn.
+            wait_until_none(self._session, self._host, why_unsafe_to_stop)
             self._check_idle(turn.node)
             self._drain()
             self._check_idle(turn.node)  # a job may have begun, or a standby failed
@@ -121,7 +127,9 @@ class Steps:
     def _check_idle(self, name: str) -> None:
         """Raise Postponed if a reboot would interrupt work. Otherwise, keep dpkg from starting."""
         reason = next(work.unfinished(self._session, self._host, name), None)
-        if reason := reason or self._why_blocked(name):
+        if not reason:
+            reason = self._why_blocked(name)
+        if reason:
             raise Postponed(reason)
         if not self._host.block_installing():
             raise Postponed("apt or dpkg is changing packages on this host")
@@ -148,6 +156,16 @@ class Steps:
 
     def _now_ms(self, status: Status) -> int:
         return turns.agreed_ms(status, int(self._host.time() * 1000))
+
+
+def _ours_and_theirs(turn: Turn | None, status: Status) -> tuple[Turn | None, Turn | None]:
+    """Return the turn as the first item if this host has it, or as the second if another member
+    has it. Both items are None if the turn is free."""
+    if turn is not None and turn.node == status["node"]:
+        return turn, None
+    if turn is not None and turns.is_in_use(turn, status):
+        return None, turn
+    return None, None
 
 
 def wait_until_none(
