@@ -25,21 +25,30 @@ class State(enum.IntEnum):
 
 def evaluate(status: Status) -> tuple[State, str]:
     """Return the state of the cluster and a one-line explanation."""
-    found = [each for each in findings.of(status) if not findings.is_muted(each)]
-    if not found:
-        tolerated = status_view.tolerated(status)
-        message = f"{status.get('leader')} leads, the cluster tolerates {tolerated}"
-        if drained := [each["name"] for each in status["members"] if each.get("drained")]:
-            message += f"; {', '.join(drained)} {'is' if len(drained) == 1 else 'are'} drained"
-        if muted := len(findings.of(status)):
-            message += f"; {muted} muted warning{'' if muted == 1 else 's'}"
-        return State.OK, message
-    state, message = state_of(found), findings.message(found[0])
+    all_findings = findings.of(status)
+    unmuted = [finding for finding in all_findings if not findings.is_muted(finding)]
+    if not unmuted:
+        return State.OK, _describe_healthy(status, muted=len(all_findings))
+    state = state_of(unmuted)
+    message = findings.message(unmuted[0])
     if state is State.UNKNOWN:
         message = f"the state of services and jobs is unknown: {message}"
-    if len(found) > 1 and status["writable"]:
-        message += f" (and {len(found) - 1} more: see raftctl status)"
+    if len(unmuted) > 1 and status["writable"]:
+        message += f" (and {len(unmuted) - 1} more: see raftctl status)"
     return state, message
+
+
+def _describe_healthy(status: Status, *, muted: int) -> str:
+    """Describe a cluster that has no findings except for `muted` warnings."""
+    message = f"{status.get('leader')} leads, the cluster tolerates {status_view.tolerated(status)}"
+    drained = [member["name"] for member in status["members"] if member.get("drained")]
+    if drained:
+        verb = "is" if len(drained) == 1 else "are"
+        message += f"; {', '.join(drained)} {verb} drained"
+    if muted:
+        noun = "warning" if muted == 1 else "warnings"
+        message += f"; {muted} muted {noun}"
+    return message
 
 
 def state_of(found: list[Finding]) -> State:

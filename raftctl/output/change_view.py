@@ -27,13 +27,19 @@ def lines(change: Change, width: int, paint: Paint) -> list[str]:
 
 
 def _row(title: str, side: Quorum) -> list[Cell]:
-    voters, answering = side["voters"], len(side["answering"])
-    short = answering < side["quorum"]
+    voters = side["voters"]
+    answering = len(side["answering"])
+    if answering < side["quorum"]:
+        may_fail = "no quorum"
+        look = "bad"
+    else:
+        may_fail = str(side["may_fail"])
+        look = ""
     return [
         Cell(title),
         Cell(", ".join(voters)),
         Cell(", ".join(side["learners"]) or "-"),
         Cell(f"{side['quorum']} of {len(voters)}"),
-        Cell(str(answering), "bad" if short else ""),
-        Cell("no quorum" if short else str(side["may_fail"]), "bad" if short else ""),
+        Cell(str(answering), look),
+        Cell(may_fail, look),
     ]

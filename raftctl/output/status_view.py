@@ -138,25 +138,32 @@ def _members(status: Status, width: int, paint: Paint) -> list[str]:
     following = _FOLLOWING, [_following(member, status) for member in members]
     log = _LOG, [_log(member) for member in members]
     process = _PROCESS, [_process(member) for member in members]
-    two = [_joined(names, following), _joined(names, log, process)]
-    layouts = (
-        [_joined(names, following, log, process)],
-        two,
-        [_joined(names, each) for each in (following, log, process)],
-    )
+    one_table = [_joined(names, following, log, process)]
+    two_tables = [_joined(names, following), _joined(names, log, process)]
+    three_tables = [_joined(names, following), _joined(names, log), _joined(names, process)]
+
     room = 80 if width == UNLIMITED else width  # scripts count the columns of these tables
-    fitting = (each for each in layouts if all(table.fits(*part, room) for part in each))
+    chosen = two_tables  # if no layout fits
+    for layout in (one_table, two_tables, three_tables):
+        if all(table.fits(heads, rows, room) for heads, rows in layout):
+            chosen = layout
+            break
+
     lines = []
-    for heads, rows in next(fitting, two):
+    for heads, rows in chosen:
         lines += ["", *table.render(heads, rows, width, paint)]
     return lines
 
 
 def _joined(names: Sequence[Cell], *parts: _Table) -> _Table:
     """Join the columns of all parts into one table, with the member names in the first column."""
-    heads = [_MEMBER, *(head for part, _ in parts for head in part)]
-    rows = zip(names, *(rows for _, rows in parts), strict=True)
-    return heads, [[name, *(cell for row in others for cell in row)] for name, *others in rows]
+    heads = [_MEMBER]
+    rows = [[name] for name in names]
+    for part_heads, part_rows in parts:
+        heads.extend(part_heads)
+        for row, cells in zip(rows, part_rows, strict=True):
+            row.extend(cells)
+    return heads, rows
 
 
 def _following(member: Member, status: Status) -> Row:

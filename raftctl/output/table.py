@@ -77,10 +77,12 @@ def wrap(text: str, width: int) -> list[str]:
 
 
 def _widths(heads: Sequence[Column], rows: Sequence[Row]) -> list[int]:
-    return [
-        max([columns(head.title), *(columns(row[number].text) for row in rows)])
-        for number, head in enumerate(heads)
-    ]
+    """Return the width of each column, which is that of its title or of its widest cell."""
+    widths = []
+    for number, head in enumerate(heads):
+        texts = [head.title] + [row[number].text for row in rows]
+        widths.append(max(map(columns, texts)))
+    return widths
 
 
 def _line(heads: Sequence[Column], row: Row, widths: Sequence[int], paint: Paint) -> str:

@@ -104,7 +104,8 @@ class _WithGlobalOptions(click.Command):
             if isinstance(param, click.Option) and id(param) not in shared
         ]
         for title, params in (("Options", own), ("Global options", self._global)):
-            records = [record for param in params if (record := param.get_help_record(ctx))]
+            all_records = [param.get_help_record(ctx) for param in params]
+            records = [record for record in all_records if record]  # A hidden option has none.
             if records:
                 with formatter.section(title):
                     formatter.write_dl(records)
@@ -216,11 +217,12 @@ class Group(_WithGlobalOptions, click.Group):
             return
         width = max(map(len, self.list_commands(ctx)))
         for title, names in self.sections.items():
-            rows = [
-                (name.ljust(width), command.get_short_help_str(SETTINGS["max_content_width"]))
-                for name in names
-                if (command := self.get_command(ctx, name))
-            ]
+            rows = []
+            for name in names:
+                command = self.get_command(ctx, name)
+                if command is not None:
+                    summary = command.get_short_help_str(SETTINGS["max_content_width"])
+                    rows.append((name.ljust(width), summary))
             with formatter.section(title):
                 formatter.write_dl(rows)
 

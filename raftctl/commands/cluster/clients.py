@@ -145,19 +145,23 @@ def add(
     unless you only set or remove its password. Changing the permissions closes the client's
     connections.
     """
-    keeps_rights = password is not None and not (everything or read or write)
-    if everything == bool(read or write) and not keeps_rights:
+    has_prefixes = bool(read or write)
+    has_both = everything and has_prefixes
+    has_neither = not everything and not has_prefixes
+    # A command that sets or removes a password may omit the permissions, which then stay the same.
+    if has_both or (has_neither and password is None):
         raise click.UsageError("Specify --read PREFIX, --write PREFIX or both, or else --all.")
     if "" in write:
         raise click.UsageError("The prefix of --write is empty: use --all to allow all keys.")
     if password and file == "-":
         raise click.UsageError("Standard input is used for the password: specify FILE as a path.")
+    certificates = None if file is None else _certificates_in(file)
     parameters: dict[str, Any] = {
         "name": name,
-        "certificates": None if file is None else _certificates_in(file),
+        "certificates": certificates,
         "all": everything,
-        "read": [encoding.wire(os.fsencode(each)) for each in read],
-        "write": [encoding.wire(os.fsencode(each)) for each in write],
+        "read": [encoding.wire(os.fsencode(prefix)) for prefix in read],
+        "write": [encoding.wire(os.fsencode(prefix)) for prefix in write],
         "timeout_ms": session.timeout_ms,
     }
     if password is not None:  # a node of raftd 0.2 refuses parameters that it does not know
@@ -175,7 +179,8 @@ def add(
         session.printer.json(_as_json(client) | answer)
     else:
         done = "updated" if answer["existed"] else "added"
-        done = "unchanged" if if_changed and not answer["changed"] else done
+        if if_changed and not answer["changed"]:
+            done = "unchanged"
         session.printer.lines([clean(f"{done} {name} ({_credentials(client)}): {_rights(client)}")])
 
 

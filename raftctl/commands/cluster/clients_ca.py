@@ -28,22 +28,28 @@ def ca(session: CommandSession) -> None:
     after each membership change. The status warns while root's last export lacks a member.
     """
     answer = session.call(f"{NODE}.ListAuthorities", {"timeout_ms": session.timeout_ms})
-    found = [each for each in answer["authorities"] if each.get("certificate")]
+    authorities = []
+    members_without_ca = []
+    for authority in answer["authorities"]:
+        if authority.get("certificate"):
+            authorities.append(authority)
+        else:
+            members_without_ca.append(authority["member"])
     why = "a node generates one when it starts with an https:// address and no cert_file in [etcd]"
-    if not found:
+    if not authorities:
         message = f"no member has a CA certificate: {why}; with cert_file, use your own CA"
         raise Failure(message, ExitCode.REFUSED)
-    if missing := [each["member"] for each in answer["authorities"] if each not in found]:
-        warning = f"this file has no CA certificate for {', '.join(missing)}: {why}"
+    if members_without_ca:
+        warning = f"this file has no CA certificate for {', '.join(members_without_ca)}: {why}"
         print(f"raftctl: warning: {clean(warning)}", file=sys.stderr)
-    for each in found:
+    for authority in authorities:
         if session.json:
-            session.printer.json(each)
+            session.printer.json(authority)
         else:
-            session.printer.lines(map(clean, each["certificate"].splitlines()))
+            session.printer.lines(map(clean, authority["certificate"].splitlines()))
     session.printer.flush()  # a bundle that could not be written is no export
     try:
-        bundle = "".join(each["certificate"] for each in found)
+        bundle = "".join(authority["certificate"] for authority in authorities)
         if not sys.stdout.isatty() and bundle not in below(session, ETCD_EXPORTED).values():
             survey.do(session, calls.put(ETCD_EXPORTED, bundle, None))
     except Failure as failure:

@@ -36,39 +36,48 @@ Holders = dict[str, Candidate]
 
 
 def queued_by(session: Session, node: str) -> Holders:
-    """Return the holder of each service that the node has. This does not require a quorum."""
+    """Return the holder of each service that the node holds or is a standby for.
+
+    This does not require a quorum."""
     try:
-        found = survey.units(session, stale=True)
+        queues = survey.units(session, stale=True)
     except Failure as failure:
         if failure.code == ExitCode.NO_QUORUM:  # The node is overloaded or slow.
             warning = f"warning: cannot determine which services run on {node}: {failure}"
             print(f"raftctl: {clean(warning)}", file=sys.stderr)
         return {}
-    return {unit: q[0] for unit, q in sorted(found.items()) if any(c.node == node for c in q)}
+    holders = {}
+    for unit, queue in sorted(queues.items()):
+        if any(candidate.node == node for candidate in queue):
+            holders[unit] = queue[0]
+    return holders
 
 
 def pending_failovers(session: Session) -> Holders:
     """Return the holders that seem to be dead, and whose locks a standby is waiting for."""
     try:
-        found = survey.units(session, stale=True)
-        answering = _answering(session) if found else set()
+        queues = survey.units(session, stale=True)
+        answering = _answering(session) if queues else set()
     except Failure:
         session.close()  # a response may still be in flight
         return {}
-    return {
-        unit: queue[0]
-        for unit, queue in sorted(found.items())
-        if (queue[0].node not in answering or Service(queue, {}).is_left_over)
-        and not queue[0].status.is_held
-        and any(each.works and each.node in answering for each in queue[1:])
-    }
+    pending = {}
+    for unit, queue in sorted(queues.items()):
+        holder, *standbys = queue
+        seems_dead = holder.node not in answering or Service(queue, {}).is_left_over
+        if not seems_dead or holder.status.is_held:  # Maintenance mode disables failover.
+            continue
+        if any(standby.works and standby.node in answering for standby in standbys):
+            pending[unit] = holder
+    return pending
 
 
 def await_failovers(session: Session, pending: Holders) -> Holders:
     """Wait a limited time for the pending failovers, and return all holders afterwards."""
     try:
-        ids = {each.lease for each in pending.values()}
-        ttls_s = [e["ttl_ms"] / 1000 for id_, e in survey.leases(session).items() if id_ in ids]
+        ids = {holder.lease for holder in pending.values()}
+        leases = survey.leases(session)
+        ttls_s = [leases[lease]["ttl_ms"] / 1000 for lease in ids if lease in leases]
         seconds = session.timeout or max(MOVE_TIMEOUT_S, 2 * max(ttls_s, default=0))
         what = f"waiting up to {seconds:g} s for {', '.join(pending)} to fail over"
         print(clean(f"{what}, because a membership change would delay that"), file=sys.stderr)
@@ -82,7 +91,7 @@ def await_failovers(session: Session, pending: Holders) -> Holders:
 
 
 def _answering(session: Session) -> set[str]:
-    return {each["name"] for each in fetch_status(session)["members"] if each["reachable"]}
+    return {member["name"] for member in fetch_status(session)["members"] if member["reachable"]}
 
 
 def dequeue(session: Session, node: str) -> None:
@@ -90,7 +99,8 @@ def dequeue(session: Session, node: str) -> None:
     unused until its lease expires. A standby that has already become the holder keeps its lock."""
     with suppress(Failure):
         for unit, (holder, *standbys) in survey.units(session, stale=True).items():
-            places = [Delete(place_of(unit, e.lease)) for e in standbys if e.node == node]
+            leases = [standby.lease for standby in standbys if standby.node == node]
+            places = [Delete(place_of(unit, lease)) for lease in leases]
             if places and not holder.status.is_held:
                 is_ahead = Compare(place_of(unit, holder.lease), ">", created=0)
                 survey.do(session, calls.txn(Txn([is_ahead], places)))
@@ -109,41 +119,50 @@ def cleanup(node: str, units: Holders) -> str:
 def move_away(session: Session, node: str, units: Holders) -> Holders:
     """Try to move these services off the node, and return their holders afterwards."""
     end = time.monotonic() + (session.timeout or MOVE_TIMEOUT_S)
+    holders = dict(units)
     try:
         answering = _answering(session)
         moving = _ask(session, node, answering) if node in answering else []
         while moving:
-            found = Survey(session)
-            units = units | {unit: now for unit in moving if (now := found.runs(unit))}
-            if time.monotonic() >= end or not any(_moves(found, each, node) for each in moving):
+            cluster = Survey(session)
+            for unit in moving:
+                holder = cluster.runs(unit)
+                if holder is not None:
+                    holders[unit] = holder
+            is_overdue = time.monotonic() >= end
+            if is_overdue or not any(_is_moving(cluster, unit, node) for unit in moving):
                 break
             time.sleep(survey.POLL_S)
     except Failure:
         session.close()  # a response may still be in flight
-    return units
+    return holders
 
 
 def _ask(session: Session, node: str, answering: set[str]) -> list[str]:
     """Request a switchover of each service that has an eligible standby. Return those services."""
-    found, targets = Survey(session), {}
-    for unit, (holder, *_) in found.units.items():
-        target = found.next(unit)
-        if holder.node != node or found.is_held(unit) or target is None:
+    cluster = Survey(session)
+    targets = {}
+    for unit, (holder, *_) in cluster.units.items():
+        target = cluster.next(unit)
+        if holder.node != node or cluster.is_held(unit) or target is None:
             continue
-        if target.works and target.node in answering and target.node not in found.drained:
+        if target.works and target.node in answering and target.node not in cluster.drained:
             targets[unit] = target.node
-    lost = LostUnits(session, found.units)
+    lost = LostUnits(session, cluster.units)
     for unit, name in targets.items():
         lost.warn(unit, node, name)
         survey.do(session, calls.txn(Txn([], [Put(f"{MOVES}{unit}", name)])))
     return list(targets)
 
 
-def _moves(found: Survey, unit: str, node: str) -> bool:
-    holder = found.runs(unit)
+def _is_moving(cluster: Survey, unit: str, node: str) -> bool:
+    """Return whether the switchover of `unit` away from `node` is still in progress."""
+    holder = cluster.runs(unit)
     if holder is None:
         return False
-    return unit in found.moves if holder.node == node else holder.status is Status.WAITS
+    if holder.node == node:
+        return unit in cluster.moves
+    return holder.status is Status.WAITS  # The new holder has yet to start the service.
 
 
 def describe(node: str, units: Holders, *, is_removed: bool) -> list[str]:

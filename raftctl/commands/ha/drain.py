@@ -140,20 +140,30 @@ def _move_units(
     """
     if not survey.units(session, stale=True):
         return []  # a cluster without elected services can be drained even without a quorum
-    queues = [*before.items(), *Survey(session).units.items()]
-    had = [*dict.fromkeys(unit for unit, each in queues if each[0].node == who)]
+    # A service may have left the node since `before`, or have arrived there.
+    leaving: list[str] = []
+    for queues in (before, Survey(session).units):
+        for unit, queue in queues.items():
+            if queue[0].node == who and unit not in leaving:
+                leaving.append(unit)
 
-    def holders(found: Survey) -> list[tuple[str, Candidate]] | None:
-        now = [(unit, found.units[unit][0]) for unit in had if unit in found.units]
-        eviction.poll(found, had)
-        for unit, each in now:
-            if unit in eviction.staying:
-                continue
-            if not found.stays(unit) if each.node == who else each.status is Status.WAITS:
-                return None  # the switchover is still in progress
-        return now
+    def final_holders(cluster: Survey) -> list[tuple[str, Candidate]] | None:
+        """Return each service with its holder, or None while a switchover is in progress."""
+        holders = [(unit, cluster.units[unit][0]) for unit in leaving if unit in cluster.units]
+        eviction.poll(cluster, leaving)
+        for unit, holder in holders:
+            if unit not in eviction.staying and _is_moving(cluster, unit, holder, who):
+                return None
+        return holders
 
-    return survey.until(session, holders, who, had)
+    return survey.until(session, final_holders, who, leaving)
+
+
+def _is_moving(cluster: Survey, unit: str, holder: Candidate, drained: str) -> bool:
+    """Return whether the switchover of `unit` away from the node `drained` is still in progress."""
+    if holder.node == drained:
+        return not cluster.stays(unit)
+    return holder.status is Status.WAITS  # The new holder has yet to start the service.
 
 
 @click.command(cls=Command, examples="raftctl undrain")

@@ -154,21 +154,30 @@ def _state(holder: Candidate) -> str:
     return "starts" if holder.status is Status.WAITS else holder.state
 
 
-def _as_json(name: str, found: Survey, contact: Contact) -> dict[str, Any]:
-    holder = found.runs(name)
-    successor = holder and found.next(name)
-    standbys = found.units.get(name, [])[1:]
-    return {
+def _as_json(name: str, cluster: Survey, contact: Contact) -> dict[str, Any]:
+    """Return the JSON object for a unit, which may have no agent on any host."""
+    fields: dict[str, Any] = {
         "unit": name,
-        "node": holder.node if holder else "",
-        "state": _state(holder) if holder else _NO_AGENT,
-        "confirmed": holder is None or not contact.why_unconfirmed(holder.node),
-        "since_ms": holder.since_ms if holder else 0,
-        "next": None if successor is None else successor.node,
-        "held": found.is_held(name),
-        "preference": units_prefer.as_json(found.preference(name)),
-        "standbys": [_standby_as_json(standby, contact) for standby in standbys],
+        "node": "",
+        "state": _NO_AGENT,
+        "confirmed": True,
+        "since_ms": 0,
+        "next": None,
     }
+    holder = cluster.runs(name)
+    if holder is not None:
+        fields["node"] = holder.node
+        fields["state"] = _state(holder)
+        fields["confirmed"] = not contact.why_unconfirmed(holder.node)
+        fields["since_ms"] = holder.since_ms
+        successor = cluster.next(name)
+        if successor is not None:
+            fields["next"] = successor.node
+    fields["held"] = cluster.is_held(name)
+    fields["preference"] = units_prefer.as_json(cluster.preference(name))
+    standbys = cluster.units.get(name, [])[1:]
+    fields["standbys"] = [_standby_as_json(standby, contact) for standby in standbys]
+    return fields
 
 
 def _standby_as_json(standby: Candidate, contact: Contact) -> dict[str, Any]:

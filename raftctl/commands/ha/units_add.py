@@ -247,8 +247,9 @@ def _has_failed(own: Candidate) -> bool:
 
 def _pause(plan: Plan, stopped: Sequence[str], data: Sequence[str]) -> bool:
     """Give the user time to cancel a change that could be a mistake. Return whether it is one."""
-    if ips := [ip_of(each) for each in stopped if each in plan.former]:
-        what = f"dropping {', '.join(ips)}"
+    dropped_ips = [ip_of(unit) for unit in stopped if unit in plan.former]
+    if dropped_ips:
+        what = f"dropping {', '.join(dropped_ips)}"
         advice = "To change only the options that you specify, use `raftctl units set`."
     elif stopped and data:
         what = f"stopping {plan.unit} on this host"

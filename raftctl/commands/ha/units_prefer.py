@@ -67,41 +67,50 @@ def prefer(
         raise click.UsageError("--none cannot be combined with NODE or --return-after.")
     if not none and not nodes:
         raise click.UsageError("Specify the nodes in order of preference, or --none.")
-    if twice := [each for each in nodes if nodes.count(each) > 1]:
-        raise click.UsageError(f"Specify each node only once: {twice[0]!r} is repeated.")
-    found, wanted = Survey(session), Preference(nodes, (return_after or 0) * 1000)
-    if not none or found.preference(name) == Preference():
-        _check(session, found, name, nodes)
+    for node in nodes:
+        if nodes.count(node) > 1:
+            raise click.UsageError(f"Specify each node only once: {node!r} is repeated.")
+
+    cluster = Survey(session)
+    previous = cluster.preference(name)
+    wanted = Preference(nodes, (return_after or 0) * 1000)
+    # A stored preference can be removed even if its unit no longer exists.
+    removes_preference = none and previous != Preference()
+    if not removes_preference:
+        _check(session, cluster, name, nodes)
     key = f"{PREFERENCES}{name}"
     change = Delete(key) if none else Put(key, preferences.encode(wanted))
     do(session, calls.txn(Txn([], [change])))
+
     if session.json:
-        has_changed = wanted != found.preference(name)
+        has_changed = wanted != previous
         session.printer.json({"unit": name, "preference": as_json(wanted), "changed": has_changed})
         return
     lines = [f"{name} prefers {in_words(wanted)}"]
-    waiting = {each.node for each in found.units.get(name, ())}
-    if absent := [each for each in nodes if each not in waiting]:
-        lines.append(f"{agent_of(name)} is not currently running on {', '.join(absent)}")
-    if found.drained:
+    with_agent = {candidate.node for candidate in cluster.units.get(name, ())}
+    without_agent = [node for node in nodes if node not in with_agent]
+    if without_agent:
+        lines.append(f"{agent_of(name)} is not currently running on {', '.join(without_agent)}")
+    if cluster.drained:
         with suppress(Failure):  # the preference has been saved
             lines += failback.hints(name, Survey(session))
     session.printer.lines(map(text.clean, lines))
 
 
-def _check(session: CommandSession, found: Survey, name: str, nodes: tuple[str, ...]) -> None:
+def _check(session: CommandSession, cluster: Survey, name: str, nodes: tuple[str, ...]) -> None:
     """Raise Failure if the service or one of the nodes is unknown.
 
     A unit that is installed on this host is accepted before it is elected, so that the preference
     applies to its first start.
     """
-    if name not in found.units and services.state(name, "LoadState") != "loaded":
+    if name not in cluster.units and services.state(name, "LoadState") != "loaded":
         message = f"no host runs {name}, and it is not installed on this host: see `raftctl units`"
         raise Failure(message, ExitCode.NOT_FOUND)
-    members = {each["name"] for each in fetch_status(session)["members"]}
-    if unknown := [each for each in nodes if each not in members]:
-        message = f'member "{unknown[0]}" does not exist: run `raftctl members` to list the members'
-        raise Failure(message, ExitCode.NOT_FOUND)
+    members = {member["name"] for member in fetch_status(session)["members"]}
+    for node in nodes:
+        if node not in members:
+            message = f'member "{node}" does not exist: run `raftctl members` to list the members'
+            raise Failure(message, ExitCode.NOT_FOUND)
 
 
 def suspend_return(session: CommandSession, name: str, preference: Preference) -> None:

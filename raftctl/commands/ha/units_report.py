@@ -43,7 +43,15 @@ def report(
 
 
 def result(plan: Plan, queue: Sequence[Candidate], failure: str | None) -> dict[str, Any]:
+    """Return the JSON object that describes the changes of `plan`, and the set afterwards.
+
+    `failure` is why the health check fails, "" if it passes, and None if it was not run."""
     margins = plan.settings.margins_for(plan.names)
+    enabled = [agent_unit(plan.unit)] if plan.enables_agent or plan.starts_agent else []
+    hosts = [{"node": candidate.node, "state": candidate.state} for candidate in queue]
+    check = None
+    if failure is not None:
+        check = {"passes": not failure, "failure": failure or None}
     return {
         "unit": plan.unit,
         "changed": plan.changes,
@@ -51,14 +59,14 @@ def result(plan: Plan, queue: Sequence[Candidate], failure: str | None) -> dict[
         "deleted": sorted(map(str, plan.deletes)),
         "kept": sorted(map(str, plan.kept)),
         "disabled": plan.disables,
-        "enabled": [agent_unit(plan.unit)] if plan.enables_agent or plan.starts_agent else [],
+        "enabled": enabled,
         "addresses": list(filter(None, map(ip_of, plan.names))),
         "disks": list(map(disk_of, plan.disks)),
         "node": queue[0].node if queue else None,
-        "hosts": [{"node": each.node, "state": each.state} for each in queue],
+        "hosts": hosts,
         "ttl_ms": round(margins.ttl_s * 1000),
         "failover_ms": round((margins.ttl_s * CLOCK_FACTOR + margins.tick_s / 2) * 1000),
-        "check": None if failure is None else {"passes": not failure, "failure": failure or None},
+        "check": check,
     }
 
 
@@ -139,23 +147,31 @@ def about_lease(session: CommandSession, plan: Plan, holder: Candidate, ttl_ms: 
     return [f"{holder.node} keeps its {' and its '.join(old)} {until}"] if old else []
 
 
-def next_step(plan: Plan, found: Mapping[str, Any], status: Mapping[str, Any]) -> str:
-    if found["dry_run"] and found["changed"]:
+def next_step(plan: Plan, outcome: Mapping[str, Any], status: Mapping[str, Any]) -> str:
+    """Return what the administrator should do next. `outcome` has the fields of `result`."""
+    if outcome["dry_run"] and outcome["changed"]:
         return "run the command without --dry-run"
-    nodes = [each["node"] for each in found["hosts"]]
     if not (plan.has_agent or plan.starts_agent):
         return f"the agent is stopped: run `systemctl start {quote(agent_unit(plan.unit))}`"
-    if plan.has_agent and plan.changes and (others := sorted({*nodes} - {status["node"]})):
-        return f"make the same change on {', '.join(others)}, unless you already have"
-    if others := sorted({each["name"] for each in status["members"]} - {*nodes, status["node"]}):
-        hosts = f"the other hosts that may take over: {', '.join(others)}"
-        if found["disks"]:
-            hosts = "the host that has the other copy of the disk"
+
+    with_agent = {host["node"] for host in outcome["hosts"]}
+    if plan.has_agent and plan.changes:
+        others = sorted(with_agent - {status["node"]})
+        if others:
+            return f"make the same change on {', '.join(others)}, unless you already have"
+
+    members = {member["name"] for member in status["members"]}
+    without_agent = sorted(members - with_agent - {status["node"]})
+    has_both_copies = outcome["disks"] and len(outcome["hosts"]) >= 2  # A disk has two copies.
+    if without_agent and not has_both_copies:
         same = "the same command" if plan.starts_agent else "the command from `raftctl units show`"
-        if not found["disks"] or len(nodes) < 2:
-            return f"run {same} on {hosts}"
-    name = ip_of(found["unit"]) or found["unit"].removesuffix(".service")
-    for each in found["hosts"][1:]:
-        if each["state"] == Status.WAITS and plan.changes and not found["differences"]:
-            return f"test a switchover with `raftctl units move {quote(name)} {each['node']}`"
+        hosts = f"the other hosts that may take over: {', '.join(without_agent)}"
+        if outcome["disks"]:
+            hosts = "the host that has the other copy of the disk"
+        return f"run {same} on {hosts}"
+
+    name = ip_of(outcome["unit"]) or outcome["unit"].removesuffix(".service")
+    for standby in outcome["hosts"][1:]:
+        if standby["state"] == Status.WAITS and plan.changes and not outcome["differences"]:
+            return f"test a switchover with `raftctl units move {quote(name)} {standby['node']}`"
     return "verify the setup with `raftctl doctor`"

@@ -97,34 +97,41 @@ def _on_this_host(name: str) -> tuple[dict[str, Any], Failure | None]:
 
     files = Files(name)
     chosen = settings.load(name)
-    fences, check, crashes = chosen.margins.fences, chosen.check, chosen.crashes
     graph = Graph(query, files.hints())
     check_loaded(name, graph[graph.real_name(name)].load)
     others = {**files.other_sets(), **unsaved_sets(graph, files)}
-    verdict = validate_set(graph, name, others, fences=fences)
+    verdict = validate_set(graph, name, others, fences=chosen.margins.fences)
     members, refusal, *_ = verdict.tolerated(is_enabled=files.is_enabled())
-    names = [each.name for each in members]
+    names = [member.name for member in members]
     margins = chosen.margins_for(names)
     storage = find_storage(graph, members, others, files.storage_units())
-    found: dict[str, Any] = {
-        "set": [{"unit": m.name, "role": m.role, "state": graph[m.name].state} for m in members],
-        "storage_helpers": [helper.name for helper in storage.helpers],
+
+    units = [
+        {"unit": member.name, "role": member.role, "state": graph[member.name].state}
+        for member in members
+    ]
+    helpers = [helper.name for helper in storage.helpers]
+    devices = [{"path": path, "missing": files.lacks_device(path)} for path in storage.devices]
+    check = None if chosen.check is None else _check(chosen.check, names)
+    add_command = existing.add_command(name, members) if name in files.elected() else None
+    edited_files = existing.edited_files(name, graph, [*members, *storage.helpers])
+    local_set: dict[str, Any] = {
+        "set": units,
+        "storage_helpers": helpers,
         "storage_warnings": storage.warnings,
-        "devices": [
-            {"path": path, "missing": files.lacks_device(path)} for path in storage.devices
-        ],
+        "devices": devices,
         "ttl_ms": round(margins.ttl_s * 1000),
         "stop_time_ms": round((margins.term_s - margins.kill_s) * 1000),
         "fence": margins.fences,
-        "max_crashes": crashes.max_crashes,
-        "crash_window_ms": round(crashes.window_s * 1000),
-        "check": None if check is None else _check(check, names),
+        "max_crashes": chosen.crashes.max_crashes,
+        "crash_window_ms": round(chosen.crashes.window_s * 1000),
+        "check": check,
         "notify": chosen.notify or None,
         "notify_timeout_ms": round(chosen.notify_timeout_s * 1000),
-        "add_command": existing.add_command(name, members) if name in files.elected() else None,
-        "edited_files": existing.edited_files(name, graph, [*members, *storage.helpers]),
+        "add_command": add_command,
+        "edited_files": edited_files,
     }
-    return found, refusal
+    return local_set, refusal
 
 
 def _check(check: settings.CheckSettings, units: list[str]) -> dict[str, Any]:

@@ -58,20 +58,21 @@ def events(session: CommandSession, since: str | None) -> None:
         first_ms = 0 if since is None else (time.time() - duration_s(since)) * 1000
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--since") from None
-    found = records.fetch(session)
-    gaps = [f"the events of {node} are missing: it {why}" for node, why in found.missing.items()]
-    lines = list(_of_nodes(found))
+    recorded = records.fetch(session)
+    gaps = [f"the events of {node} are missing: it {why}" for node, why in recorded.missing.items()]
+    lines = list(_of_nodes(recorded))
     try:
-        lines.extend(_of_units(session, found))
+        lines.extend(_of_units(session, recorded))
     except Failure as failure:
         gaps.append(f"the moves and outages of services are missing: {failure}")
-    lines = sorted((each for each in lines if each.is_after(first_ms)), key=lambda each: each[0])
+    lines = [line for line in lines if line.is_after(first_ms)]
+    lines.sort(key=lambda line: line.time_ms)
     printer = session.printer
     if session.json:
         for line in lines:
             printer.json(line._asdict())
     elif lines:
-        pairs = [(moment(each.time_ms), table.Cell(each.text)) for each in lines]
+        pairs = [(moment(line.time_ms), table.Cell(line.text)) for line in lines]
         printer.lines(table.fields(pairs, printer.columns, printer.paint))
     else:
         printer.lines(["no events are recorded for this period"])

@@ -100,21 +100,40 @@ def _term_facts(found: dict[str, Any]) -> Facts:
     ]
 
 
-def _unit_facts(found: dict[str, Any]) -> Facts:
-    where = f"runs on {found['runs_on']}" if found["runs_on"] else "is not reported as running"
-    move = f"{found['move']}, {moment(found['time_ms'])}" if found["move"] else "none is recorded"
-    cause, down_ms = found["cause"], found["down_ms"]
-    down = None if down_ms is None else f"for at least {duration(down_ms)}"
-    earlier = len(found["outages"]) - _OUTAGES
-    return [
-        ("Unit", f"{found['unit']} {where}"),
+def _unit_facts(explanation: dict[str, Any]) -> Facts:
+    """Return the labeled lines that summarize the result of `explain_unit`."""
+    where = "is not reported as running"
+    if explanation["runs_on"]:
+        where = f"runs on {explanation['runs_on']}"
+
+    move = "none is recorded"
+    if explanation["move"]:
+        move = f"{explanation['move']}, {moment(explanation['time_ms'])}"
+
+    cause = explanation["cause"]
+    if explanation["previous"]:
+        cause = f"on {explanation['previous']}: {cause}"
+
+    down = None
+    if explanation["outage"]:
+        down = f"for {explanation['outage']['length']}"
+    elif explanation["down_ms"] is not None:
+        down = f"for at least {duration(explanation['down_ms'])}"
+
+    hosts = [f"{host['node']}: {_state(host)}" for host in explanation["hosts"]]
+    omitted = len(explanation["outages"]) - _OUTAGES
+    earlier = f"{omitted} earlier ones: `raftctl events` lists all" if omitted > 0 else None
+    facts: Facts = [
+        ("Unit", f"{explanation['unit']} {where}"),
         ("Last move", move),
-        ("Cause", f"on {found['previous']}: {cause}" if found["previous"] else cause),
-        ("Down", f"for {found['outage']['length']}" if found["outage"] else down),
-        ("Hosts", "; ".join(f"{each['node']}: {_state(each)}" for each in found["hosts"])),
-        ("Outages", f"{earlier} earlier ones: `raftctl events` lists all" if earlier > 0 else None),
-        *(("Outage", each["text"]) for each in found["outages"][-_OUTAGES:]),
+        ("Cause", cause),
+        ("Down", down),
+        ("Hosts", "; ".join(hosts)),
+        ("Outages", earlier),
     ]
+    for outage in explanation["outages"][-_OUTAGES:]:
+        facts.append(("Outage", outage["text"]))
+    return facts
 
 
 def _state(host: dict[str, str]) -> str:

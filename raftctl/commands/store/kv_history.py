@@ -214,15 +214,18 @@ def _table(printer: Printer, events: list[Event], *, values: bool, base64: bool)
         ]
         for event in events
     ]
-    used = sum(
-        max(columns(head.title), *(columns(row[number]) for row in rows)) + 2
-        for number, head in enumerate(_HEADS[:-1])
-    )
+    used = 0  # the width of all columns before the value, each with a gap of 2
+    for number, head in enumerate(_HEADS[:-1]):
+        column = [head.title] + [row[number] for row in rows]
+        used += max(map(columns, column)) + 2
     room = max(20, printer.columns - used)
     cells = []
     for *texts, value in rows:
-        shown = cut(value, room, printer.symbols.ellipsis) if printer.terminal else value
-        cells.append([Cell(text) for text in (*texts, *([shown] if values else []))])
+        if values and printer.terminal:
+            texts.append(cut(value, room, printer.symbols.ellipsis))
+        elif values:
+            texts.append(value)
+        cells.append([Cell(text) for text in texts])
     widest = used + max(columns(row[-1]) for row in rows)
     heads = _HEADS if values else _HEADS[:-1]
     return table.render(heads, cells, widest + 20, printer.paint)

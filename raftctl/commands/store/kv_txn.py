@@ -22,6 +22,9 @@ from raftd.ha.cluster import encoding
 if TYPE_CHECKING:
     from raftd.ha.cluster.responses import Item
 
+_Encoder = Callable[[str, str], str]
+"""Encodes a word of the command line for the socket. The second argument names it in errors."""
+
 _NOTES = """FILE is a JSON object with the lists "compare", "then" and "otherwise". The
 format is that of io.raftd.KV.Txn, with text instead of base64:
 
@@ -106,40 +109,48 @@ def txn(session: CommandSession, /, file: str | None, base64: bool, **given: Any
 
 
 def _from_options(given: dict[str, Any], *, base64: bool) -> dict[str, list[Any]]:
+    """Return the transaction that the options describe, as the parameters of Txn."""
+
     def wire(word: str, name: str) -> str:
         return encoding.wire(arguments.argument(word, name, base64=base64))
-
-    def operations(start: str) -> list[Any]:
-        gets = [{"get": wire(key, "KEY")} for key in given[f"{start}get"]]
-        puts = [
-            {"put": wire(key, "KEY"), "value": wire(value, "VALUE")}
-            for key, value in given[f"{start}put"]
-        ]
-        return [*gets, *puts, *({"delete": wire(key, "KEY")} for key in given[f"{start}delete"])]
 
     prefixes = [wire(prefix, "PREFIX") for prefix in given["delete_prefix"]]
     if not all(prefixes):
         raise click.UsageError("An empty PREFIX would remove all keys.")
-    return {
-        "compare": [
-            *(
-                {"key": wire(key, "KEY"), "value": wire(value, "VALUE")}
-                for key, value in given["if_value"]
-            ),
-            *(
-                {"key": wire(key, "KEY"), "modified": _number("--if-revision", number)}
-                for key, number in given["if_revision"]
-            ),
-            *({"key": wire(key, "KEY"), "absent": True} for key in given["if_absent"]),
-            *({"key": wire(key, "KEY"), "is": ">", "version": 0} for key in given["if_exists"]),
-            *(
-                {"key": wire(key, "LOCK"), "held": _number("--if-held", number)}
-                for key, number in given["if_held"]
-            ),
-        ],
-        "then": [*operations(""), *({"delete": each, "prefix": True} for each in prefixes)],
-        "otherwise": operations("else_"),
-    }
+    compare = _comparisons(given, wire)
+    then = _operations(given, "", wire)
+    then += [{"delete": prefix, "prefix": True} for prefix in prefixes]
+    otherwise = _operations(given, "else_", wire)
+    return {"compare": compare, "then": then, "otherwise": otherwise}
+
+
+def _comparisons(given: dict[str, Any], wire: _Encoder) -> list[dict[str, Any]]:
+    """Return the comparisons of the --if options."""
+    values = [
+        {"key": wire(key, "KEY"), "value": wire(value, "VALUE")} for key, value in given["if_value"]
+    ]
+    revisions = [
+        {"key": wire(key, "KEY"), "modified": _number("--if-revision", revision)}
+        for key, revision in given["if_revision"]
+    ]
+    absent = [{"key": wire(key, "KEY"), "absent": True} for key in given["if_absent"]]
+    existing = [{"key": wire(key, "KEY"), "is": ">", "version": 0} for key in given["if_exists"]]
+    held = [
+        {"key": wire(lock, "LOCK"), "held": _number("--if-held", token)}
+        for lock, token in given["if_held"]
+    ]
+    return [*values, *revisions, *absent, *existing, *held]
+
+
+def _operations(given: dict[str, Any], branch: str, wire: _Encoder) -> list[dict[str, Any]]:
+    """Return the reads, writes and deletions of the options whose names begin with `branch`."""
+    gets = [{"get": wire(key, "KEY")} for key in given[f"{branch}get"]]
+    puts = [
+        {"put": wire(key, "KEY"), "value": wire(value, "VALUE")}
+        for key, value in given[f"{branch}put"]
+    ]
+    deletes = [{"delete": wire(key, "KEY")} for key in given[f"{branch}delete"]]
+    return gets + puts + deletes
 
 
 def _number(option: str, text: str) -> int:

@@ -131,35 +131,51 @@ class _Agent(NamedTuple):
 
 
 def _replay(events: Iterable[Event], ttl_ms: int, records: Records) -> Iterator[Outage]:
-    known: dict[str, _Agent] = {}
-    holder, node = "", ""  # the lease and the node of the last agent that served
+    """Yield the outages that the changes of a unit's keys show. The last one may be ongoing.
+
+    The changes of one revision are applied together, because they happened atomically."""
+    known: dict[str, _Agent] = {}  # the agents by their leases
+    holder = ""  # the lease of the last agent that served
+    node = ""  # the node of that agent
     since_ms = 0  # when the set last came into service
     current: Outage | None = None
     is_unobserved = False  # the set is in maintenance mode, and its agent has gone
-    for _, group in groupby(events, key=lambda each: each["revision"]):
-        changes, before = list(group), dict(known)
-        for each in changes:
-            _apply(each, known)
+    for _, group in groupby(events, key=lambda event: event["revision"]):
+        changes = list(group)
+        before = dict(known)
+        for change in changes:
+            _apply(change, known)
         time_ms = changes[0]["time_ms"]
-        lease = next((lease for lease, agent in known.items() if agent.serves), None)
-        if lease is not None:
+        serving = [lease for lease, agent in known.items() if agent.serves]
+        if serving:
+            holder = serving[0]
+            node = known[holder].node
             if current is not None:
-                if lease in before and _was_steady(before[lease], known[lease]):
+                if holder in before and _was_steady(before[holder], known[holder]):
                     time_ms -= int(STEADY_S * 1000)
                 since_ms = max(time_ms, current.start_ms)
-                yield current._replace(end_ms=since_ms, node=known[lease].node)
+                yield current._replace(end_ms=since_ms, node=node)
             since_ms = since_ms or time_ms
-            holder, node, current, is_unobserved = lease, known[lease].node, None, False
+            current = None
+            is_unobserved = False
         elif holder and current is None:
             if _is_unobserved(known):
                 is_unobserved = True
             elif is_unobserved or holder in known:
-                current = Outage(node, time_ms, None if is_unobserved else time_ms)
+                earliest_ms = None if is_unobserved else time_ms
+                current = Outage(node, time_ms, earliest_ms)
             else:
                 current = _ended_with_lease(before[holder], changes[0], ttl_ms, records)
-        current = current and _not_before(_with_check(current, known.get(holder)), since_ms)
+        current = _refine_start(current, known.get(holder), since_ms)
     if current is not None:
         yield current
+
+
+def _refine_start(outage: Outage | None, holder: _Agent | None, since_ms: int) -> Outage | None:
+    """Date an ongoing outage by the holder's failing check, but not before `since_ms`."""
+    if outage is None:
+        return None
+    return _not_before(_with_check(outage, holder), since_ms)
 
 
 def _ended_with_lease(holder: _Agent, deletion: Event, ttl_ms: int, records: Records) -> Outage:

@@ -36,6 +36,12 @@ class MemberEvent(NamedTuple):
     paused_ms: int = 0
 
 
+def _parse_event(node: str, fields: Mapping[str, Any]) -> MemberEvent:
+    """Return an event of `node`, without the fields that only a later release knows."""
+    known = {name: fields[name] for name in MemberEvent._fields if name in fields}
+    return MemberEvent(node, **known)
+
+
 class Records:
     """The events of all members.
 
@@ -51,10 +57,7 @@ class Records:
             if record.get("missing"):
                 self.missing[node] = record["missing"]
                 continue
-            self.events[node] = [
-                MemberEvent(node, **{key: each[key] for key in MemberEvent._fields if key in each})
-                for each in record["events"]
-            ]
+            self.events[node] = [_parse_event(node, fields) for fields in record["events"]]
         for event in self:
             self._by_term.setdefault(event.term, []).append(event)
 

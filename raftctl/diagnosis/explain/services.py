@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 import time
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 from raftctl.diagnosis.contact import Contact
 from raftctl.diagnosis.explain import leaders, moves, outages, records
@@ -30,44 +30,44 @@ _RECORDED_MS = 5000
 """An agent may record a start this long after it has published that the set runs."""
 
 
+class _Diagnosis(NamedTuple):
+    """What the records show about a unit's last move."""
+
+    cause: str | None
+    evidence: list[str]
+    suspects: set[str]
+    """The nodes whose journals may have more details."""
+    unknown: str | None
+    """The question that the records cannot answer, if there is one."""
+
+
 def explain_unit(session: Session, unit: str) -> dict[str, Any]:
     """Return the JSON object that `raftctl explain UNIT` prints. Raises Failure."""
-    known, found = moves.moves(session, unit), records.fetch(session)
+    all_moves = moves.moves(session, unit)
+    recorded = records.fetch(session)
     hosts = survey.units(session, stale=True).get(unit, [])
-    if not known and not hosts:
+    if not all_moves and not hosts:
         message = f"no records for {unit}: run `raftctl units` to list the elected units"
         raise Failure(message, ExitCode.NOT_FOUND)
-    move = known[-1] if known else None
+    move = all_moves[-1] if all_moves else None
     runs_on = hosts[0].node if hosts and hosts[0].status.is_running else None
-    failed, unclear = failures(session, unit, move.since if move else 0)
-    evidence = [f"on {node}: {state}" for node, state in sorted(failed.items())]
-    evidence += [f"on {node}: {_UNCLEAR}" for node in sorted(unclear)]
-    suspects, unknown = set(failed), None
-    reset = resets(session, unit, move.since if move else 0)
-    evidence += [f"{moment(each.time_ms)} on {each.node}: {_RESET}" for each in reset]
-    suspects.update(each.node for each in reset)
-    was_reset = move is not None and any(_has_caused(each, move) for each in reset)
-    changes = moves.lock_changes(session, unit)
-    cause = _RESET if was_reset else move and moves.cause_of(move, changes)
-    if move is not None and move.node and not (hosts and hosts[0].node == move.node):
-        unknown = f"why {move.node} later lost the lock: its agent recorded no reason"
-        if moves.has_expired(changes, move.node, move.revision):
-            unknown = _WHY_SILENT.format(move.node)
-        suspects.add(move.node)
-        evidence += _of_node(found, move.node, move.time_ms, 1 << 62)
-    elif move is not None and move.previous and move.lacks_a_stop and not was_reset:
-        unknown = f"when and why it stopped on {move.previous}: its agent recorded no reason"
-        if cause == moves.SILENT:
-            unknown = _WHY_SILENT.format(move.previous)
-        suspects.add(move.previous)
-        around = (move.time_ms - _NEAR_MS, move.time_ms + _NEAR_MS)
-        evidence += _of_node(found, move.previous, *around)
-    elif move is None and runs_on:
+
+    diagnosis = _diagnose(session, unit, move, hosts, recorded)
+    unknown = diagnosis.unknown
+    if move is None and runs_on:
         unknown = f"why it runs on {runs_on}: agents of raftd 0.1 do not record moves"
     if doubt := _doubt(Contact(session), runs_on):
         unknown = f"{doubt}; {unknown}" if unknown else doubt
-    journal = f"journalctl -u {shlex.quote(unit)} -u 'raftd-elect@*'"
-    listed = _outages(session, unit, found)
+    remedy = None
+    if diagnosis.suspects:
+        journal = f"journalctl -u {shlex.quote(unit)} -u 'raftd-elect@*'"
+        remedy = f"on {', '.join(sorted(diagnosis.suspects))}: {journal}"
+
+    all_outages = _outages(session, unit, recorded)
+    outage_of_move = None
+    if move is not None:
+        matching = [outage for outage in all_outages if _includes(outage, move)]
+        outage_of_move = matching[-1] if matching else None
     return {
         "unit": unit,
         "runs_on": runs_on,
@@ -75,15 +75,56 @@ def explain_unit(session: Session, unit: str) -> dict[str, Any]:
         "node": move and move.node,
         "previous": move and move.previous,
         "time_ms": move and move.time_ms,
-        "cause": cause,
+        "cause": diagnosis.cause,
         "down_ms": move and move.down_ms,
-        "outage": move and next((each for each in listed[::-1] if _includes(each, move)), None),
-        "outages": listed,
-        "evidence": evidence,
+        "outage": outage_of_move,
+        "outages": all_outages,
+        "evidence": diagnosis.evidence,
         "unknown": unknown,
-        "remedy": f"on {', '.join(sorted(suspects))}: {journal}" if suspects else None,
+        "remedy": remedy,
         "hosts": list(_hosts(session, unit, hosts)),
     }
+
+
+def _diagnose(
+    session: Session,
+    unit: str,
+    move: moves.Move | None,
+    hosts: list[Candidate],
+    recorded: records.Records,
+) -> _Diagnosis:
+    """Collect what the records show about the unit's last move, if it has one. Raises Failure."""
+    since = move.since if move else 0
+    failed, unclear = failures(session, unit, since)
+    evidence = [f"on {node}: {state}" for node, state in sorted(failed.items())]
+    evidence += [f"on {node}: {_UNCLEAR}" for node in sorted(unclear)]
+    suspects = set(failed)
+    host_resets = resets(session, unit, since)
+    for reset in host_resets:
+        evidence.append(f"{moment(reset.time_ms)} on {reset.node}: {_RESET}")
+        suspects.add(reset.node)
+    changes = moves.lock_changes(session, unit)
+    if move is None:
+        return _Diagnosis(None, evidence, suspects, None)
+
+    was_reset = any(_has_caused(reset, move) for reset in host_resets)
+    cause = _RESET if was_reset else moves.cause_of(move, changes)
+    holder = hosts[0].node if hosts else None
+    unknown = None
+    if move.node and move.node != holder:
+        unknown = f"why {move.node} later lost the lock: its agent recorded no reason"
+        if moves.has_expired(changes, move.node, move.revision):
+            unknown = _WHY_SILENT.format(move.node)
+        suspects.add(move.node)
+        evidence += _of_node(recorded, move.node, move.time_ms, 1 << 62)
+    elif move.previous and move.lacks_a_stop and not was_reset:
+        unknown = f"when and why it stopped on {move.previous}: its agent recorded no reason"
+        if cause == moves.SILENT:
+            unknown = _WHY_SILENT.format(move.previous)
+        suspects.add(move.previous)
+        around = (move.time_ms - _NEAR_MS, move.time_ms + _NEAR_MS)
+        evidence += _of_node(recorded, move.previous, *around)
+    return _Diagnosis(cause, evidence, suspects, unknown)
 
 
 def _doubt(contact: Contact, runs_on: str | None) -> str:

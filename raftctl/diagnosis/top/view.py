@@ -128,18 +128,26 @@ def _sizes(reading: Reading) -> Text:
 
 def _members(status: Status, name_width: int) -> list[Row]:
     rows: list[Row] = [("bold", ["MEMBER", "ROLE", "TERM", "APPLIED", "BEHIND", "UP", "VERSION"])]
-    for each in sorted(status["members"], key=lambda member: member["reachable"]):
-        role = each["role"] if each["reachable"] else "no answer"
-        uptime_ms = each.get("uptime_ms")
+    unreachable_first = sorted(status["members"], key=lambda member: member["reachable"])
+    for member in unreachable_first:
+        role = member["role"] if member["reachable"] else "no answer"
+        uptime_ms = member.get("uptime_ms")
         cells = [
-            cut(each["name"], name_width, "..."),
-            f"{role}, drained" if each.get("drained") else role,
-            *(each.get(field) for field in ("term", "applied_index", "behind")),
+            cut(member["name"], name_width, "..."),
+            f"{role}, drained" if member.get("drained") else role,
+            member.get("term"),
+            member.get("applied_index"),
+            member.get("behind"),
             None if uptime_ms is None else formats.duration(uptime_ms),
-            each.get("version"),
+            member.get("version"),
         ]
-        is_well = each["reachable"] and not each.get("problem")
-        rows.append((_BAD if not is_well else _GOOD if role == "leader" else "", cells))
+        if not member["reachable"] or member.get("problem"):
+            style = _BAD
+        elif role == "leader":
+            style = _GOOD
+        else:
+            style = ""
+        rows.append((style, cells))
     return rows
 
 
