@@ -195,14 +195,14 @@ def test_every_exit_code_is_in_the_manual() -> None:
 
 
 @pytest.mark.system
-def test_a_missing_socket_ends_with_3(raftctl: Raftctl, tmp_path: Path) -> None:
+def test_a_missing_socket_exits_with_status_3(raftctl: Raftctl, tmp_path: Path) -> None:
     result = raftctl("--socket", str(tmp_path / "x.sock"), "status")
     assert result.code == 3
     assert result.err == f"raftctl: no raftd at {tmp_path}/x.sock: the socket does not exist\n"
 
 
 @pytest.mark.system
-def test_the_socket_of_a_dead_daemon_ends_with_3(raftctl: Raftctl, tmp_path: Path) -> None:
+def test_the_socket_of_a_dead_daemon_exits_with_status_3(raftctl: Raftctl, tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as left:
         left.bind(str(tmp_path / "x.sock"))
     result = raftctl("--socket", str(tmp_path / "x.sock"), "status")
@@ -210,7 +210,7 @@ def test_the_socket_of_a_dead_daemon_ends_with_3(raftctl: Raftctl, tmp_path: Pat
     assert "connection refused" in result.err
 
 
-def test_a_user_without_permission_gets_7(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+def test_a_missing_permission_exits_with_status_7(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     assert raftctl("status").code == 0
     user = os.geteuid()
     daemon.path.parent.chmod(0)

@@ -131,7 +131,9 @@ def test_a_pipe_that_is_closed_early_is_no_failure(big_log: FakeDaemon, command:
 @pytest.mark.parametrize(
     "command", ["status", "kv get k", "kv range -o json", "log tail", "log tail -f", "--help"]
 )
-def test_a_reader_that_was_never_there(daemon: FakeDaemon, command: str) -> None:
+def test_a_pipe_that_is_closed_from_the_start_is_no_failure(
+    daemon: FakeDaemon, command: str
+) -> None:
     reader, writer = os.pipe()
     os.close(reader)
     done = subprocess.run(
@@ -186,7 +188,7 @@ def test_characters_that_the_locale_lacks_are_escaped(daemon: FakeDaemon) -> Non
 
 
 @pytest.mark.parametrize("command", ["kv get k", "status", "leader transfer"])
-def test_ctrl_c_ends_with_130_quietly(daemon: FakeDaemon, command: str) -> None:
+def test_ctrl_c_exits_quietly_with_status_130(daemon: FakeDaemon, command: str) -> None:
     asked = threading.Event()
 
     def answer(_: object) -> object:
@@ -362,7 +364,7 @@ def test_completion_offers_commands_and_members(daemon: FakeDaemon) -> None:
 @pytest.mark.parametrize(
     "line", ["raftctl stat ", "raftctl kv lst ", "raftctl --bogus ", "raftctl -"]
 )
-def test_completion_after_a_slip_writes_nothing_into_the_prompt(
+def test_completion_after_a_typo_writes_nothing_into_the_prompt(
     daemon: FakeDaemon, line: str
 ) -> None:
     _complete(daemon, line)

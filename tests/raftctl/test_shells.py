@@ -91,7 +91,7 @@ def test_a_key_is_inserted_as_one_word(shell):
     assert shell.enter("raftctl kv get od\t") == ["kv", "get", ODD]
 
 
-def test_however_its_beginning_was_typed(shell):
+def test_a_key_is_completed_however_its_beginning_was_quoted(shell):
     for typed, key in {
         "host:8\t": "host:80=a@b c",
         "host:80=a@\t": "host:80=a@b c",
@@ -104,7 +104,7 @@ def test_however_its_beginning_was_typed(shell):
         assert shell.enter(f"raftctl kv get {typed}") == ["kv", "get", key], typed
 
 
-def test_commands_options_and_files(shell):
+def test_commands_options_and_files_are_completed(shell):
     (shell.directory / "a file").touch()
     words = shell.enter("raftctl --outp\tj\tkv pu\tk --file a\t")
     assert words == ["--output", "json", "kv", "put", "k", "--file", "a file"]

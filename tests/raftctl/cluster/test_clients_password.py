@@ -18,7 +18,9 @@ CLIENT = {"name": "app", "fingerprints": [], "all": True, "read": [], "write": [
         ("secret\u00a0\n", "secret\u00a0", True),
     ],
 )
-def test_whitespace_at_either_end(daemon, raftctl, line, password, warns):
+def test_a_password_keeps_whitespace_at_either_end_with_a_warning(
+    daemon, raftctl, line, password, warns
+):
     daemon.answers["AddClient"] = {"client": CLIENT, "existed": False, "warnings": []}
     words = "clients", "add", "app", "--all", "--password", "-o", "json"
     result = raftctl(*words, stdin=line.encode())

@@ -75,7 +75,7 @@ def test_the_file_for_the_new_host_stands_alone_on_standard_output(
 @pytest.mark.parametrize(
     ("forcible", "hint"), [(True, "; use --force to override\n"), (False, "\n")]
 )
-def test_a_refusal_ends_with_6(
+def test_a_refused_change_exits_with_status_6(
     daemon: FakeDaemon, raftctl: Raftctl, forcible: bool, hint: str, dry_run: bool
 ) -> None:
     daemon.answers["ChangeMembers"] = report(refused="it would be unsafe", forcible=forcible)
@@ -86,7 +86,9 @@ def test_a_refusal_ends_with_6(
     assert "before" in result.text
 
 
-def test_a_change_that_is_already_done_ends_with_0(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+def test_a_change_that_is_already_done_exits_with_status_0(
+    daemon: FakeDaemon, raftctl: Raftctl
+) -> None:
     daemon.answers["ChangeMembers"] = report(refused="node3 is already a voter", already=True)
     result = raftctl("members", "promote", "node3")
     assert (result.code, result.text, result.err) == (
@@ -138,7 +140,7 @@ def test_drain_and_undrain_name_the_node(daemon: FakeDaemon, raftctl: Raftctl, w
     assert printed == {"name": "node1", "drained": word == "drain"}
 
 
-def test_a_refused_drain_ends_with_6(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+def test_a_refused_drain_exits_with_status_6(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     reason = {"reason": "nobody would lead"}
     daemon.answers["Drain"] = Error("io.raftd.Node.Refused", reason)
     result = raftctl("drain")

@@ -35,14 +35,14 @@ def reasons(raftctl, *words):
     return "; ".join(found["reasons"])
 
 
-def test_it_succeeds_after_the_services_have_moved(raftctl):
+def test_a_strict_drain_succeeds_after_the_services_have_moved(raftctl):
     result = raftctl(*STRICT)
     assert result.code == 0
     assert result.text.splitlines()[1:] == ["app.service runs on node2", "node1 is safe to stop"]
 
 
 @pytest.mark.parametrize("node", ["node1", "node2"])
-def test_it_warns_if_the_node_may_not_come_back(raftctl, fake_node, node):
+def test_a_strict_drain_warns_if_the_node_may_not_come_back(raftctl, fake_node, node):
     blocked = findings.make("link-blocked", "warning", node, "cause", "")
     fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [blocked]}}
     result = raftctl(*STRICT)
@@ -79,7 +79,9 @@ def test_a_repeated_drain_examines_the_services_that_have_left(raftctl, cluster,
     assert reasons(raftctl) == (why and f"db.service {why}")
 
 
-def test_it_waits_beyond_the_timeout_for_a_second_standby(raftctl, cluster, monkeypatch):
+def test_a_strict_drain_waits_beyond_the_timeout_for_a_second_standby(
+    raftctl, cluster, monkeypatch
+):
     cluster.units["db.service"] = [("node2", FAILED), ("node3", "waits"), ("node1", "waits")]
     states = ["waits", "runs"]
 

@@ -66,7 +66,7 @@ def host(systemctl: Path) -> Iterator[Host]:
         ("", 1, "systemd does not respond"),
     ],
 )
-def test_wrong_use_is_refused(
+def test_a_unit_that_cannot_be_elected_is_refused(
     raftctl: Raftctl,
     systemctl: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -80,13 +80,15 @@ def test_wrong_use_is_refused(
     assert (result.code, sentence in result.err) == (code, True), result.err
 
 
-def test_a_template_is_no_service(raftctl: Raftctl, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_template_unit_cannot_be_elected(
+    raftctl: Raftctl, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     result = raftctl("elect", "app@")
     assert (result.code, "app@.service is a template" in result.err) == (2, True)
 
 
-def test_only_root_elects(raftctl: Raftctl, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_root_can_run_an_agent(raftctl: Raftctl, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
     assert raftctl("elect", "app").code == 7
 
@@ -127,7 +129,7 @@ def test_the_state_of_units_is_read_from_what_systemctl_shows() -> None:
 
 
 @pytest.mark.system
-def test_a_command_is_waited_for_in_pauses(host: Host, systemctl: Path) -> None:
+def test_the_output_of_systemctl_is_collected_during_pauses(host: Host, systemctl: Path) -> None:
     systemctl.write_text("#!/bin/sh\necho $*\n")
     command = host.start_systemctl("show", "app")
     while not command.has_exited():
@@ -136,7 +138,7 @@ def test_a_command_is_waited_for_in_pauses(host: Host, systemctl: Path) -> None:
 
 
 @pytest.mark.system
-def test_a_command_that_hangs_can_be_left(host: Host, systemctl: Path) -> None:
+def test_closing_a_hanging_systemctl_terminates_it(host: Host, systemctl: Path) -> None:
     systemctl.write_text("#!/bin/sh\nexec sleep 60\n")
     command = host.start_systemctl("stop", "app")
     assert not command.has_exited()
@@ -145,7 +147,7 @@ def test_a_command_that_hangs_can_be_left(host: Host, systemctl: Path) -> None:
 
 
 @pytest.mark.system
-def test_a_command_that_cannot_be_started_says_nothing(
+def test_a_missing_systemctl_has_no_output_and_is_logged_once(
     host: Host, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("PATH", "/nowhere")
@@ -159,7 +161,7 @@ def test_a_command_that_cannot_be_started_says_nothing(
     assert capfd.readouterr().out == "systemctl: No such file or directory\n"
 
 
-def test_sigterm_ends_a_pause(host: Host) -> None:
+def test_sigterm_interrupts_a_pause(host: Host) -> None:
     signal.pthread_kill(threading.get_ident(), signal.SIGTERM)  # pytest may have other threads
     host.pause(60)
     assert host.must_exit

@@ -1,4 +1,4 @@
-"""`raftctl jobs`: what a tired person must see at once."""
+"""`raftctl jobs`: the last runs of jobs, their results, and which jobs are overdue."""
 
 from __future__ import annotations
 
@@ -51,26 +51,30 @@ def answers(daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch) -> None:
     daemon.answers.update(History=history, Range={"items": items, "more": False})
 
 
-def test_the_last_run_of_each_job_and_what_is_overdue(raftctl: Raftctl, golden: Golden) -> None:
+def test_the_table_shows_the_last_run_of_each_job_and_overdue_jobs(
+    raftctl: Raftctl, golden: Golden
+) -> None:
     golden.check("jobs", raftctl("jobs", columns=100).text, columns=100)
 
 
-def test_the_last_runs_of_one_job(raftctl: Raftctl, golden: Golden) -> None:
+def test_a_job_name_lists_the_last_runs_of_that_job(raftctl: Raftctl, golden: Golden) -> None:
     golden.check("jobs_backup", raftctl("jobs", "backup").text)
     assert raftctl("jobs", "backup", "-n", "1").text.count("backup") == 1
 
 
-def test_json_says_what_is_overdue(raftctl: Raftctl) -> None:
+def test_json_reports_which_jobs_are_overdue(raftctl: Raftctl) -> None:
     found = [json.loads(line) for line in raftctl("jobs", "-o", "json").text.splitlines()]
     assert [each["job"] for each in found if each["overdue"]] == ["report"]
     assert ["result" in each for each in found] == [True, True, False, False, True]
 
 
-def test_a_job_that_was_forgotten_still_has_its_history(raftctl: Raftctl) -> None:
+def test_a_job_whose_key_was_deleted_still_has_its_history(raftctl: Raftctl) -> None:
     assert "success" in raftctl("jobs", "gone").text
 
 
-def test_there_may_be_no_jobs(raftctl: Raftctl, daemon: FakeDaemon) -> None:
+def test_an_empty_list_of_jobs_is_no_error_but_an_unknown_job_is(
+    raftctl: Raftctl, daemon: FakeDaemon
+) -> None:
     daemon.answers["Range"] = {"items": [], "more": False}
     assert raftctl("jobs").text == "no job has run\n"
     assert raftctl("jobs", "-o", "json").text == ""

@@ -1,4 +1,4 @@
-"""`raftctl once`: a job runs once in a period, whoever asks, and errors never look like "has run".
+"""`raftctl once`: a job runs on one host per period, and no error looks like a skipped run.
 
 The daemon is fake, but keeps the key of a job with its history. Time is virtual.
 """
@@ -26,7 +26,7 @@ from tests.support.fake_daemon import Error, InProcessDaemon, Parameters, Raw
 __all__ = ["clock", "store"]
 
 
-def test_the_first_host_runs_it_and_all_others_do_not(raftctl: Raftctl, store: Store) -> None:
+def test_only_the_first_host_runs_the_job(raftctl: Raftctl, store: Store) -> None:
     assert raftctl(*CLAIM) == (0, b"", "")
     other = raftctl(*CLAIM)
     assert other.code == ExitCode.NOT_DUE
@@ -34,7 +34,7 @@ def test_the_first_host_runs_it_and_all_others_do_not(raftctl: Raftctl, store: S
     assert len(store.events) == 1
 
 
-def test_it_is_due_again_when_the_period_is_over_by_the_leaders_clock(
+def test_a_job_is_due_again_when_its_period_is_over_by_the_leaders_clock(
     raftctl: Raftctl, store: Store
 ) -> None:
     raftctl(*CLAIM)
@@ -45,7 +45,7 @@ def test_it_is_due_again_when_the_period_is_over_by_the_leaders_clock(
     assert raftctl(*CLAIM).code == 0
 
 
-def test_the_end_of_a_run_does_not_move_the_next_one(
+def test_the_period_counts_from_the_start_of_a_run_and_not_from_its_end(
     raftctl: Raftctl, store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("INVOCATION_ID", "abc")
@@ -58,10 +58,10 @@ def test_the_end_of_a_run_does_not_move_the_next_one(
 
 
 @pytest.mark.parametrize("has_run", [False, True])
-def test_two_hosts_that_ask_at_once_do_not_both_run_it(
+def test_only_one_of_two_concurrent_claims_succeeds(
     raftctl: Raftctl, store: Store, fake_node: InProcessDaemon, has_run: bool
 ) -> None:
-    """The other one claims the run after this one has looked."""
+    """The other host claims the run after this host has read the job's key."""
     if has_run:
         raftctl(*CLAIM)
         store.clock.ms += HOUR_MS
@@ -78,7 +78,7 @@ def test_two_hosts_that_ask_at_once_do_not_both_run_it(
 
 
 @pytest.mark.parametrize("is_done", [True, False])
-def test_a_claim_whose_answer_was_lost_counts_once(
+def test_a_claim_whose_response_was_lost_counts_once(
     raftctl: Raftctl, store: Store, fake_node: InProcessDaemon, is_done: bool
 ) -> None:
     def lossy(asked: Parameters) -> Error:
@@ -93,7 +93,7 @@ def test_a_claim_whose_answer_was_lost_counts_once(
     assert raftctl(*CLAIM).code == ExitCode.NOT_DUE
 
 
-def test_an_election_only_delays_the_answer(
+def test_an_election_only_delays_a_claim(
     raftctl: Raftctl, store: Store, fake_node: InProcessDaemon
 ) -> None:
     def history(asked: Parameters) -> Parameters | Error:
@@ -115,7 +115,7 @@ def test_a_job_waits_for_a_quorum_for_a_tenth_of_its_period_up_to_30_seconds(
 
 
 @pytest.mark.parametrize("ahead_ms", [HOUR_MS // 10 + 1, -HOUR_MS // 10 - 1])
-def test_if_clocks_differ_too_much_nobody_can_tell(
+def test_a_claim_fails_if_the_clocks_differ_by_more_than_a_tenth_of_the_period(
     raftctl: Raftctl, store: Store, ahead_ms: int
 ) -> None:
     raftctl(*CLAIM)
@@ -150,7 +150,7 @@ def test_the_leaders_clock_counts_only_if_most_others_agree(
 def test_a_leader_with_a_wrong_clock_neither_stops_nor_repeats_a_job(
     raftctl, store, fake_node, monkeypatch, error_ms, is_noticed
 ):
-    """It is not noticed if it becomes the leader between the look at the clocks and the claim."""
+    """The wrong clock goes unnoticed if its node becomes the leader just before the claim."""
     monkeypatch.setenv("INVOCATION_ID", "abc")
     store.others_ahead_ms = (0, 0)
     if not is_noticed:
@@ -167,7 +167,7 @@ def test_a_leader_with_a_wrong_clock_neither_stops_nor_repeats_a_job(
     assert raftctl(*CLAIM).code == 0
 
 
-def test_a_run_in_the_future_does_not_stop_the_job_in_silence(
+def test_a_run_in_the_future_fails_the_job_until_its_key_is_deleted(
     raftctl: Raftctl, store: Store
 ) -> None:
     raftctl(*CLAIM)
@@ -197,7 +197,7 @@ def test_a_run_in_the_future_does_not_stop_the_job_in_silence(
         ("Txn", Raw(b"")),
     ],
 )
-def test_whatever_the_daemon_says_no_error_looks_like_an_answer(
+def test_every_error_or_invalid_response_exits_with_status_255(
     raftctl: Raftctl, store: Store, fake_node: InProcessDaemon, method: str, answer: Any
 ) -> None:
     fake_node.answers[method] = answer
@@ -206,7 +206,7 @@ def test_whatever_the_daemon_says_no_error_looks_like_an_answer(
     assert result.err.startswith("raftctl: ")
 
 
-def test_without_a_leader_nobody_can_tell(raftctl: Raftctl, store: Store) -> None:
+def test_a_claim_without_a_leader_exits_with_status_255(raftctl: Raftctl, store: Store) -> None:
     raftctl(*CLAIM)
     store.ahead_ms = None
     assert raftctl(*CLAIM).code == ExitCode.CANNOT_TELL
@@ -227,7 +227,7 @@ def test_without_a_leader_nobody_can_tell(raftctl: Raftctl, store: Store) -> Non
         ("--timeout", "x", "backup", "--every", "1h"),
     ],
 )
-def test_a_wrong_command_line_does_not_look_like_an_answer(
+def test_a_wrong_command_line_exits_with_status_255(
     raftctl: Raftctl, store: Store, words: tuple[str, ...]
 ) -> None:
     result = raftctl("once", *words)
@@ -245,10 +245,10 @@ def test_in_a_crontab_one_host_runs_the_command_and_the_others_are_quiet(
     assert (run["node"], run["result"]) == ("node2", "success")
 
 
-def test_who_forgets_the_command_hears_that_the_job_counts_as_run(
+def test_a_claim_without_a_command_reports_on_a_terminal_that_the_job_counts_as_run(
     raftctl: Raftctl, store: Store
 ) -> None:
-    """But scripts and crontabs want no output."""
+    """In scripts and crontabs, the claim prints nothing."""
     assert raftctl(*CLAIM, terminal=True).text == (
         "backup is due and is now recorded as run: run it now\n"
     )
@@ -263,7 +263,7 @@ def test_a_command_that_does_not_exist_is_a_failed_run(raftctl: Raftctl, store: 
 
 
 @pytest.mark.system
-def test_the_status_of_the_command_does_not_depend_on_the_record(
+def test_the_commands_exit_status_is_returned_even_if_it_cannot_be_recorded(
     raftctl: Raftctl, store: Store, fake_node: InProcessDaemon
 ) -> None:
     def once(asked: Parameters) -> Parameters:
@@ -286,7 +286,7 @@ def test_the_status_of_the_command_does_not_depend_on_the_record(
         (("exit-code", "", ""), "exit-code"),
     ],
 )
-def test_systemd_says_how_a_run_has_ended(
+def test_the_result_of_a_service_is_recorded_once_from_systemds_variables(
     raftctl: Raftctl,
     store: Store,
     monkeypatch: pytest.MonkeyPatch,
@@ -311,7 +311,7 @@ def test_systemd_says_how_a_run_has_ended(
 
 
 @pytest.mark.parametrize("word", ["backup", "backup.service"])
-def test_systemd_is_told_to_ask_before_it_starts_a_service(
+def test_install_writes_the_drop_in_and_uninstall_removes_it(
     raftctl: Raftctl,
     fake_node: InProcessDaemon,
     monkeypatch: pytest.MonkeyPatch,

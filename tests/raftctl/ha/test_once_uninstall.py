@@ -55,7 +55,9 @@ def test_a_job_that_never_ran_needs_no_record(raftctl, store):
 
 
 @pytest.mark.parametrize("reason", ["no result", "no leader"])
-def test_a_kept_record_is_reported(raftctl, fake_node, store, tmp_path, reason):
+def test_uninstall_warns_if_it_cannot_let_the_record_expire(
+    raftctl, fake_node, store, tmp_path, reason
+):
     raftctl(*CLAIM)
     if reason == "no leader":
         fake_node.answers["History"] = NO_QUORUM

@@ -1,4 +1,4 @@
-"""`raftctl reboot`: when a host takes the turn to reboot, and when it gives the turn back."""
+"""`raftctl reboot`: when a host takes the turn to reboot, and when it releases the turn."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.fake_daemon import Error, InProcessDaemon
 __all__ = ["cluster"]
 
 
-def test_a_host_that_needs_it_takes_the_turn_is_drained_and_reboots(
+def test_a_host_that_needs_a_reboot_takes_the_turn_drains_and_reboots(
     cluster: Cluster, raftctl: Raftctl
 ) -> None:
     result = raftctl(*NEEDED)
@@ -33,7 +33,7 @@ def test_a_host_that_needs_it_takes_the_turn_is_drained_and_reboots(
     }
 
 
-def test_after_the_reboot_the_turn_is_free_when_the_checks_succeed(
+def test_the_turn_is_released_only_when_the_health_checks_pass_after_the_reboot(
     cluster: Cluster, raftctl: Raftctl
 ) -> None:
     cluster.has_turn("node1")
@@ -47,7 +47,7 @@ def test_after_the_reboot_the_turn_is_free_when_the_checks_succeed(
     assert cluster.done[1:] == ["check", "undrain", "free"]
 
 
-def test_a_host_that_is_not_well_after_the_reboot_keeps_the_turn(
+def test_a_host_that_is_unhealthy_after_the_reboot_keeps_the_turn(
     cluster: Cluster, raftctl: Raftctl
 ) -> None:
     cluster.has_turn("node1")
@@ -75,7 +75,7 @@ def test_a_host_that_was_drained_before_stays_drained(cluster: Cluster, raftctl:
     assert cluster.done == ["take", "drain", "reboot", "check", "free"]
 
 
-def test_nothing_happens_if_no_reboot_is_needed_or_at_another_time(
+def test_the_timer_reboots_only_if_needed_and_within_the_window(
     cluster: Cluster, raftctl: Raftctl
 ) -> None:
     result = raftctl(*NIGHTS)
@@ -91,18 +91,14 @@ def test_nothing_happens_if_no_reboot_is_needed_or_at_another_time(
     assert cluster.done == ["take", "drain", "reboot"]
 
 
-def test_a_turn_that_was_taken_but_not_used_is_given_back(
-    cluster: Cluster, raftctl: Raftctl
-) -> None:
-    """raftctl was killed, and now it is too late."""
+def test_an_unused_turn_is_released_outside_the_window(cluster: Cluster, raftctl: Raftctl) -> None:
+    """raftctl was killed after it had taken the turn, and the window has closed since."""
     cluster.has_turn("node1")
     assert raftctl(*NIGHTS).code == 0
     assert cluster.done == ["undrain", "free"]
 
 
-def test_a_turn_that_was_taken_but_not_used_is_used_if_there_is_time(
-    cluster: Cluster, raftctl: Raftctl
-) -> None:
+def test_an_interrupted_reboot_continues_with_its_turn(cluster: Cluster, raftctl: Raftctl) -> None:
     cluster.has_turn("node1")
     raftctl(*NEEDED)
     assert cluster.done == ["drain", "reboot"]
@@ -139,9 +135,7 @@ def test_the_turn_of_a_host_that_is_no_longer_a_member_is_free(
     assert cluster.done == ["take", "drain", "reboot"]
 
 
-def test_without_this_host_there_would_be_no_quorum_so_it_does_not_reboot(
-    cluster: Cluster, raftctl: Raftctl
-) -> None:
+def test_a_host_that_the_quorum_needs_refuses_to_reboot(cluster: Cluster, raftctl: Raftctl) -> None:
     cluster.status = canned.one_down()
     result = raftctl(*NEEDED)
     assert (result.code, cluster.done) == (6, [])
@@ -152,7 +146,7 @@ def test_without_this_host_there_would_be_no_quorum_so_it_does_not_reboot(
     assert cluster.done == []
 
 
-def test_a_host_that_fails_while_the_turn_is_taken_stops_the_reboot(
+def test_the_quorum_is_checked_again_after_taking_the_turn(
     cluster: Cluster, raftctl: Raftctl, fake_node: InProcessDaemon
 ) -> None:
     take = fake_node.answers["Txn"]
@@ -166,7 +160,7 @@ def test_a_host_that_fails_while_the_turn_is_taken_stops_the_reboot(
     assert cluster.done == ["take", "undrain", "free"]
 
 
-def test_a_host_that_cannot_be_drained_or_rebooted_gives_the_turn_back(
+def test_a_host_that_cannot_be_drained_or_rebooted_releases_the_turn(
     cluster: Cluster, raftctl: Raftctl, fake_node: InProcessDaemon
 ) -> None:
     cluster.reboots = False
@@ -183,7 +177,7 @@ def test_a_host_that_cannot_be_drained_or_rebooted_gives_the_turn_back(
 def test_a_host_whose_reboot_is_delayed_keeps_the_turn(
     cluster: Cluster, raftctl: Raftctl, words: tuple[str, ...]
 ) -> None:
-    """Services can delay it for half a minute, and meanwhile the timer looks again."""
+    """Services can delay a shutdown for half a minute, during which the timer may run again."""
     cluster.needed = False
     raftctl("reboot")
     cluster.stopping = True
@@ -192,7 +186,7 @@ def test_a_host_whose_reboot_is_delayed_keeps_the_turn(
     assert cluster.done == []
 
 
-def test_a_host_that_reboots_although_that_seemed_to_fail_keeps_the_turn(
+def test_a_host_that_shuts_down_although_systemctl_failed_keeps_the_turn(
     cluster: Cluster, raftctl: Raftctl
 ) -> None:
     cluster.reboots, cluster.stopping = False, True
@@ -200,7 +194,7 @@ def test_a_host_that_reboots_although_that_seemed_to_fail_keeps_the_turn(
     assert cluster.done == ["take", "drain"]
 
 
-def test_another_host_can_be_faster(
+def test_a_host_does_not_reboot_if_another_host_takes_the_turn_first(
     cluster: Cluster, raftctl: Raftctl, fake_node: InProcessDaemon
 ) -> None:
     take = fake_node.answers["Txn"]
@@ -248,24 +242,30 @@ def test_a_host_refuses_to_reboot_if_an_upgraded_node_would_not_start(cluster, r
     assert "node1 would not come back: its configuration is invalid" in result.err
 
 
-def test_the_timer_leaves_it_to_a_person_who_waits(cluster: Cluster, raftctl: Raftctl) -> None:
+def test_the_timer_does_nothing_while_a_manual_reboot_is_waiting(
+    cluster: Cluster, raftctl: Raftctl
+) -> None:
     cluster.alone = False
     result = raftctl(*NEEDED)
     assert (result.code, cluster.done) == (0, [])
     assert result.text == "another `raftctl reboot` is running on this host\n"
 
 
-def test_nothing_reboots_while_packages_are_installed(cluster: Cluster, raftctl: Raftctl) -> None:
+def test_a_reboot_waits_while_packages_are_being_installed(
+    cluster: Cluster, raftctl: Raftctl
+) -> None:
     cluster.installing = True
     result = raftctl(*NEEDED)
     assert (result.code, cluster.done) == (0, [])
     assert "apt or dpkg" in result.text
 
 
-# by hand
+# manual reboots
 
 
-def test_a_person_waits_until_the_other_host_is_back(cluster: Cluster, raftctl: Raftctl) -> None:
+def test_a_manual_reboot_waits_until_the_other_host_is_back(
+    cluster: Cluster, raftctl: Raftctl
+) -> None:
     cluster.needed = False
     cluster.has_turn("node2")
 
@@ -279,7 +279,9 @@ def test_a_person_waits_until_the_other_host_is_back(cluster: Cluster, raftctl: 
     assert result.text.count("node2 has had the turn to reboot") == 1
 
 
-def test_a_person_can_wait_for_a_limited_time(cluster: Cluster, raftctl: Raftctl) -> None:
+def test_a_manual_reboot_gives_up_after_its_wait_or_when_the_turn_is_overdue(
+    cluster: Cluster, raftctl: Raftctl
+) -> None:
     cluster.has_turn("node2")
     result = raftctl("reboot", "--wait", "1min")
     assert (result.code, cluster.done, cluster.now) == (6, [], NOON + 60)
@@ -290,7 +292,7 @@ def test_a_person_can_wait_for_a_limited_time(cluster: Cluster, raftctl: Raftctl
     assert cluster.now > NOON + 30 * 60, "by then something is wrong"
 
 
-def test_by_hand_it_needs_the_timer_that_gives_the_turn_back(
+def test_a_manual_reboot_requires_the_timer_that_releases_the_turn(
     cluster: Cluster, raftctl: Raftctl
 ) -> None:
     cluster.enabled = False
@@ -299,7 +301,7 @@ def test_by_hand_it_needs_the_timer_that_gives_the_turn_back(
     assert "systemctl enable --now raftd-reboot.timer" in result.err
 
 
-def test_only_root_may_reboot_but_everybody_may_look(
+def test_only_root_may_reboot_but_every_user_may_show_the_turn(
     cluster: Cluster, raftctl: Raftctl, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
@@ -312,7 +314,7 @@ def test_only_root_may_reboot_but_everybody_may_look(
     assert found == {"turn": {"node": "node2", "since_ms": int(NOON * 1000)}}
 
 
-def test_a_key_that_somebody_else_has_written_stops_all_reboots(
+def test_an_invalid_record_of_the_turn_prevents_all_reboots(
     cluster: Cluster, raftctl: Raftctl
 ) -> None:
     cluster.has_turn("node2")
@@ -354,7 +356,7 @@ def test_a_wrong_window_is_refused(cluster: Cluster, raftctl: Raftctl, text: str
     assert f"{text!r} is not a time window such as 02:00-05:00, or never." in result.err
 
 
-def test_a_window_is_only_for_the_timer(raftctl: Raftctl) -> None:
+def test_a_window_requires_when_needed(raftctl: Raftctl) -> None:
     assert raftctl("reboot", "--window", "02:00-05:00").code == 2
 
 
@@ -374,7 +376,7 @@ def test_the_status_reports_a_host_that_keeps_the_turn(
     assert (checked.code, checked.text) == (1, f"RAFTD WARNING: node2: {warning}\n")
 
 
-def test_the_age_of_a_turn_is_by_the_clocks_of_most_hosts(raftctl, cluster):
+def test_the_age_of_a_turn_is_measured_by_the_clocks_of_most_hosts(raftctl, cluster):
     """This host's clock is a day ahead."""
     cluster.now += 86_400
     for member in cluster.status["members"]:

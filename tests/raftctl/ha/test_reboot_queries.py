@@ -46,7 +46,9 @@ def results(cluster, monkeypatch, tmp_path):
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_no_failure_hides_work_or_keeps_the_turn(cluster, raftctl, results, seed):
+def test_a_busy_host_neither_reboots_nor_keeps_the_turn_if_queries_fail(
+    cluster, raftctl, results, seed
+):
     random, idle = Random(seed), dict(results)
     inhibitor = json.dumps({"data": [[["shutdown", "backup", "copying", "block", 0, 7]]]})
     busy = idle | random.choice([{"ListInhibitors": inhibitor}, {"*.service": JOB}])
@@ -81,7 +83,7 @@ def test_no_failure_hides_work_or_keeps_the_turn(cluster, raftctl, results, seed
         ("masked", "active", True, False),
     ],
 )
-def test_a_missing_logind_differs_from_a_broken_one(
+def test_a_broken_logind_postpones_a_reboot_but_a_missing_logind_does_not(
     cluster, raftctl, results, monkeypatch, load, state, has_bus, reboots
 ):
     results.update({"ListInhibitors": FAILED, LOGIND: f"LoadState={load}\nActiveState={state}"})
@@ -99,7 +101,9 @@ def test_the_turn_is_kept_if_a_requested_reboot_may_have_begun(cluster, raftctl,
 
 
 @pytest.mark.parametrize("error", [Failure, claims.NotAJob])
-def test_only_a_job_that_cannot_be_read_prevents_the_reboot(cluster, raftctl, monkeypatch, error):
+def test_a_failed_read_of_a_job_prevents_a_reboot_but_an_invalid_record_does_not(
+    cluster, raftctl, monkeypatch, error
+):
     def last_run(*_):
         raise error("no record")
 

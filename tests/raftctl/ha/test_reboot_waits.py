@@ -22,13 +22,15 @@ __all__ = ["cluster"]
         ("sleep", "block", False),
     ],
 )
-def test_inhibitors(cluster, raftctl, what, mode, waits):
+def test_only_an_inhibitor_that_blocks_a_shutdown_postpones_a_reboot(
+    cluster, raftctl, what, mode, waits
+):
     cluster.inhibiting = [[what, "burner", "a disc", mode, 0, 7]]
     assert ('"burner" (process 7) inhibits' in raftctl(*NEEDED).text) == waits
     assert cluster.done == ([] if waits else ["take", "drain", "reboot"])
 
 
-def test_a_job_that_begins_during_the_drain(cluster, raftctl, monkeypatch):
+def test_a_job_that_begins_during_the_drain_postpones_the_reboot(cluster, raftctl, monkeypatch):
     cluster.busy_services = lambda: JOB if "drain" in cluster.done else ""
     assert "the job b.service is running on this host" in raftctl(*NEEDED).text
     assert cluster.done == ["take", "drain", "undrain", "free", "allow apt"]
@@ -45,7 +47,7 @@ def test_a_reboot_waits_for_a_cron_job_on_this_host(cluster, raftctl, monkeypatc
     assert cluster.done == []
 
 
-def test_a_service_that_does_not_run_after_the_drain(cluster, raftctl, monkeypatch):
+def test_a_service_that_is_down_after_the_drain_postpones_the_reboot(cluster, raftctl, monkeypatch):
     def units(_session, *, stale=False):
         queue = [Candidate(node, 1, state, 0) for node, state in states.items()]
         return {"a.service": queue} if "drain" in cluster.done and not stale else {}
@@ -64,21 +66,21 @@ def test_a_service_that_does_not_run_after_the_drain(cluster, raftctl, monkeypat
         assert cluster.done[2] == ("reboot" if reboots else "undrain"), states
 
 
-def test_dpkg_after_an_interrupted_step(cluster, raftctl):
+def test_an_interrupted_reboot_releases_its_turn_while_dpkg_runs(cluster, raftctl):
     cluster.has_turn("node1")
     cluster.installing = True
     assert "dpkg" in raftctl(*NEEDED).text
     assert cluster.done == ["undrain", "free", "allow apt"]
 
 
-def test_a_unit_that_needs_this_host(cluster, raftctl, monkeypatch):
+def test_a_service_that_needs_this_host_postpones_the_reboot(cluster, raftctl, monkeypatch):
     monkeypatch.setattr(steps, "why_needed", lambda _, node: f"a.service is held on {node}")
     assert (raftctl(*NEEDED).text, cluster.done) == ("a.service is held on node1\n", [])
 
 
 @pytest.mark.parametrize("blocks", [True, False])
 @pytest.mark.parametrize("muted", [True, False])
-def test_only_findings_that_say_so_block(cluster, raftctl, blocks, muted):
+def test_a_finding_that_blocks_reboots_does_so_even_if_it_is_muted(cluster, raftctl, blocks, muted):
     found = {"code": "any", "subject": "a.service", "cause": "is held", "blocks_reboot": blocks}
     cluster.status["findings"] = [found | {"muted": muted}]
     assert ("a.service: is held" in raftctl(*NEEDED).text) == blocks

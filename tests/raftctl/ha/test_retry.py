@@ -23,7 +23,7 @@ def runs(raftctl):
 
 
 @pytest.mark.system
-def test_a_failed_run_is_repeated_so_often_and_does_not_move_the_period(raftctl, store):
+def test_a_failing_command_is_retried_up_to_the_limit_within_the_same_period(raftctl, store):
     for _ in range(3):
         assert raftctl(*RETRY, "--", "false").code == 1
         store.clock.ms += HOUR_MS // 4
@@ -48,7 +48,9 @@ def test_a_failed_run_is_repeated_so_often_and_does_not_move_the_period(raftctl,
         ({"name": "node4"}, ("same", 3), "node3 is no longer a member"),
     ],
 )
-def test_only_a_lost_run_without_an_end_is_repeated(raftctl, store, fake_node, member, boot, lost):
+def test_a_run_without_a_result_is_retried_only_if_it_is_lost(
+    raftctl, store, fake_node, member, boot, lost
+):
     store.put(json.dumps({"run": "a", "every_ms": HOUR_MS, "boot": "same"}))
     store.events[0]["node"] = "node3"
     status = store.status({})
@@ -64,7 +66,7 @@ def test_only_a_lost_run_without_an_end_is_repeated(raftctl, store, fake_node, m
 
 
 @pytest.mark.system
-def test_its_own_host_sees_that_raftctl_was_killed(raftctl, store):
+def test_a_run_is_lost_when_its_process_on_this_host_exits(raftctl, store):
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as waits:
         process = f"{losses.this_process().split(':')[0]}:{waits.pid}"
         record = {"run": "a", "every_ms": HOUR_MS, "boot": compact_boot_id(), "process": process}

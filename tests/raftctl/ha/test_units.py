@@ -18,7 +18,9 @@ from tests.support.fake_daemon import InProcessDaemon
 __all__ = ["cluster"]
 
 
-def test_a_table_shows_who_runs_a_unit_and_who_is_next(raftctl: Raftctl, golden: Golden) -> None:
+def test_the_table_shows_the_holder_and_the_next_host_of_each_unit(
+    raftctl: Raftctl, golden: Golden
+) -> None:
     golden.check("units", raftctl("units", columns=100).text, columns=100)
     app, db = map(json.loads, raftctl("units", "-o", "json").text.splitlines())
     assert (app["unit"], app["node"], app["next"]) == ("app.service", "node1", "node2")
@@ -42,7 +44,7 @@ def test_a_unit_whose_agents_have_all_failed_is_listed_with_the_reason(raftctl, 
     assert (app["failed_agents"], web["failed_agents"], web["node"]) == (None, cause, "")
 
 
-def test_there_may_be_no_units(raftctl: Raftctl, cluster: Cluster) -> None:
+def test_an_empty_list_of_units_is_explained(raftctl: Raftctl, cluster: Cluster) -> None:
     cluster.units = {}
     assert (
         raftctl("units").text
@@ -51,19 +53,19 @@ def test_there_may_be_no_units(raftctl: Raftctl, cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("name", ["app", "app.service"])
-def test_a_move_ends_when_the_node_runs_the_unit(raftctl: Raftctl, name: str) -> None:
+def test_a_move_succeeds_when_the_target_runs_the_unit(raftctl: Raftctl, name: str) -> None:
     assert raftctl("units", "move", name, "node2").text == "node2 runs app.service\n"
     again = json.loads(raftctl("units", "move", name, "node2", "-o", "json").text)
     assert again == {"unit": "app.service", "node": "node2", "before": "node2"}
 
 
-def test_a_move_says_if_the_node_could_not_run_the_unit(raftctl: Raftctl, cluster: Cluster) -> None:
+def test_a_move_fails_if_the_unit_fails_on_the_target(raftctl: Raftctl, cluster: Cluster) -> None:
     cluster.arrives = "has failed (exit-code)"
     result = raftctl("units", "move", "app", "node2")
     assert (result.code, "node2 does not run app.service" in result.err) == (1, True)
 
 
-def test_a_unit_that_has_failed_where_it_should_run_does_not_run(raftctl: Raftctl) -> None:
+def test_a_move_to_the_current_holder_fails_if_the_unit_has_failed_there(raftctl: Raftctl) -> None:
     result = raftctl("units", "move", "db", "node2")
     assert (result.code, "node2 does not run db.service" in result.err) == (1, True)
 
@@ -93,7 +95,7 @@ def test_a_move_that_is_impossible_changes_nothing(
     assert list(cluster.keys) == ["raftd/drained/node2"]
 
 
-def test_a_move_to_a_host_that_is_off_names_the_real_reason(
+def test_a_move_to_a_host_that_is_down_reports_that_it_does_not_respond(
     raftctl: Raftctl, fake_node: InProcessDaemon
 ) -> None:
     fake_node.answers["GetStatus"] = {"status": canned.one_down()}
@@ -102,7 +104,9 @@ def test_a_move_to_a_host_that_is_off_names_the_real_reason(
     assert "node3 cannot run app.service: it does not respond" in result.err
 
 
-def test_a_drain_says_what_has_moved_and_what_stays(raftctl: Raftctl, cluster: Cluster) -> None:
+def test_a_drain_reports_which_units_have_moved_and_which_stay(
+    raftctl: Raftctl, cluster: Cluster
+) -> None:
     cluster.units["db.service"] = [("node1", "runs")]
     assert raftctl("drain").text.splitlines() == [
         "node1 is drained: it is not the leader",
@@ -113,7 +117,9 @@ def test_a_drain_says_what_has_moved_and_what_stays(raftctl: Raftctl, cluster: C
     assert cluster.keys == {}
 
 
-def test_a_drain_names_a_unit_that_has_left_before_the_node_answers(raftctl, cluster, fake_node):
+def test_a_drain_reports_a_unit_that_has_moved_before_the_node_responds(
+    raftctl, cluster, fake_node
+):
     def drain(_):
         cluster.units["app.service"] = [("node2", "runs"), ("node1", "waits")]
         return {"name": "node1"}

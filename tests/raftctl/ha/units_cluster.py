@@ -94,3 +94,23 @@ def poll_in_virtual_time(monkeypatch: pytest.MonkeyPatch) -> None:
     clock = Clock()
     for module in (survey, eviction, units_hold, members_units):
         monkeypatch.setattr(module, "time", clock)
+
+
+def cluster_with_transactions(fake_node, monkeypatch):
+    """Return a `Cluster` that applies every transaction, without evaluating its comparisons."""
+
+    def text(data):
+        return a2b_base64(data).decode()
+
+    def txn(asked):
+        for each in asked["then"]:
+            if "put" in each:
+                cluster.keys[text(each["put"])] = text(each["value"])
+            else:
+                cluster.keys.pop(text(each["delete"]), None)
+        return {"succeeded": True, "revision": 42, "failed": [], "results": []}
+
+    poll_in_virtual_time(monkeypatch)
+    cluster = Cluster(fake_node)
+    fake_node.answers["Txn"] = txn
+    return cluster

@@ -24,7 +24,7 @@ BLIND = findings.make("not-ready", "warning", "node1", "cannot serve clients", "
         ([DOWN, BLIND], 2, "WARNING not-ready node1\n"),
     ],
 )
-def test_all_commands_show_the_same_list(daemon, raftctl, found, code, words):
+def test_doctor_and_status_report_the_same_findings(daemon, raftctl, found, code, words):
     daemon.answers["GetStatus"] = {"status": canned.healthy() | {"findings": found}}
     shown = [raftctl("doctor"), raftctl("status", "--check"), raftctl("status")]
     assert [each.code for each in shown] == [code, code, 0]
@@ -41,12 +41,12 @@ def codes(raftctl, *words, timeout="20"):
     return [each["code"] for each in json.loads(result.out)["findings"]]
 
 
-def test_a_daemon_of_the_earlier_release(daemon, raftctl):
+def test_findings_are_derived_from_a_status_that_has_none(daemon, raftctl):
     daemon.answers["GetStatus"] = {"status": canned.no_quorum()}
     assert codes(raftctl) == ["no-quorum", "member-problem", "member-down", "member-down"]
 
 
-def test_a_frozen_daemon(daemon, raftctl):
+def test_a_frozen_node_is_reported_as_silent(daemon, raftctl):
     daemon.answers["GetStatus"] = SILENCE
     assert codes(raftctl, "--config", "node1.toml", timeout="0.5") == ["node-silent"]
 

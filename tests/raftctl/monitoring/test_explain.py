@@ -15,7 +15,7 @@ from raftd.workloads.status import Status
 from tests.raftctl.monitoring.unit_history import FIRST, KEY, LOCK, serve
 
 
-def test_failed_service(daemon, raftctl):
+def test_the_move_of_a_failed_service_is_explained_with_its_cause(daemon, raftctl):
     reason = "has failed \x1b[2J"
     stop, start = (encode(Move(node, "a", reason)) for node in ("", "b"))
     serve(daemon, FIRST, (KEY, "a", stop), (f"{LOCK}/3", "c", "is broken: no"), (KEY, "b", start))
@@ -31,7 +31,7 @@ def test_failed_service(daemon, raftctl):
 
 
 @pytest.mark.parametrize("later", [[], [(KEY, "b", encode(Move("b", "a", "it lost the lock")))]])
-def test_host_that_recorded_nothing(daemon, raftctl, later):
+def test_the_cause_is_unknown_if_the_agent_recorded_no_reason(daemon, raftctl, later):
     serve(daemon, (KEY, "a", "no JSON"), FIRST, *later)
     found = json.loads(raftctl("explain", "web", "-o", "json").text)
     assert "recorded no reason" in found["unknown"]
@@ -123,7 +123,9 @@ def test_a_reset_is_the_cause_unless_it_came_before_the_last_start(daemon, raftc
         (["events", "--since", "soon"], 2, "not a duration"),
     ],
 )
-def test_arguments(daemon, raftctl, words, code, said):
+def test_each_form_of_the_arguments_has_its_message_and_exit_status(
+    daemon, raftctl, words, code, said
+):
     serve(daemon)
     result = raftctl(*words)
     assert result.code == code

@@ -57,7 +57,7 @@ def test_an_address_stands_for_its_set(raftctl, keys):
     assert result(raftctl, "mute", "address-unreachable", "192.0.2.10")["subject"] == "db"
 
 
-def test_unmuting_all_subjects(raftctl, keys):
+def test_unmute_without_a_subject_removes_all_mutes_of_the_code(raftctl, keys):
     for words in ([LOCAL], [LOCAL, "db"], ["disk-low"]):
         raftctl("mute", *words)
     keys[f"raftd/mutes/{LOCAL}/invalid"] = "junk"
@@ -110,7 +110,7 @@ def test_the_command_reports_where_a_mute_has_no_effect(raftctl, status):
         (("mute", "not-ready"), 6, "too serious"),
     ],
 )
-def test_refusals(raftctl, keys, words, code, message):
+def test_an_invalid_or_forbidden_mute_changes_nothing(raftctl, keys, words, code, message):
     done = raftctl(*words)
     assert (done.code, keys) == (code, {})
     assert message in done.err

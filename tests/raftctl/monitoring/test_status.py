@@ -59,7 +59,7 @@ def test_large_numbers_and_seven_members_fit_80_columns(index: int) -> None:
     assert shown.count("\nnode7 ") == 3, "tables, not records"
 
 
-def test_a_learner_and_another_term_are_told() -> None:
+def test_the_table_shows_a_learner_and_its_own_term() -> None:
     members = [canned.member("node1", voter=False, term=6), *canned.healthy()["members"][1:]]
     line = next(
         line
@@ -106,7 +106,7 @@ def test_the_status_command_prints_the_status_of_the_daemon(
     assert daemon.asked("GetStatus") == [{"timeout_ms": 1000}]
 
 
-def test_asking_around_never_takes_longer_than_the_timeout(
+def test_the_wait_for_other_members_is_limited_by_the_timeout_and_to_one_second(
     daemon: FakeDaemon, raftctl: Raftctl
 ) -> None:
     raftctl("status", "--timeout", "0.5")
@@ -124,7 +124,7 @@ def test_json_is_what_the_daemon_says(
 
 
 @pytest.mark.parametrize("output", ["table", "json"])
-def test_without_quorum_it_is_printed_and_ends_with_4(
+def test_a_status_without_a_quorum_is_printed_and_exits_with_status_4(
     daemon: FakeDaemon, raftctl: Raftctl, output: str
 ) -> None:
     daemon.answers["GetStatus"] = {"status": canned.no_quorum()}
@@ -134,7 +134,7 @@ def test_without_quorum_it_is_printed_and_ends_with_4(
     assert result.err == ""
 
 
-def test_nothing_is_said_by_colour_alone(
+def test_the_text_is_the_same_with_and_without_color(
     daemon: FakeDaemon, raftctl: Raftctl, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     daemon.answers["GetStatus"] = {"status": canned.no_quorum()}
@@ -154,9 +154,7 @@ def test_no_colours_in_a_pipe_or_on_a_dumb_terminal(
     assert b"\x1b" not in raftctl("status", terminal=True).out
 
 
-def test_what_members_say_never_reaches_a_terminal_raw(
-    daemon: FakeDaemon, raftctl: Raftctl
-) -> None:
+def test_control_characters_from_members_are_escaped(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     hostile = "\x1b]0;owned\x07\x9b2J\u202e\nnode9"
     member = canned.member("node2", version=hostile, problem=hostile, role=hostile)
     status = canned.healthy() | {"members": [member], "cluster_id": hostile, "leader": hostile}
@@ -208,7 +206,9 @@ def test_leader_prints_name_and_term(
     }
 
 
-def test_no_leader_ends_with_4(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+def test_leader_exits_with_status_4_if_there_is_no_leader(
+    daemon: FakeDaemon, raftctl: Raftctl
+) -> None:
     daemon.answers["GetStatus"] = {"status": canned.no_quorum()}
     result = raftctl("leader")
     assert (result.code, result.text) == (4, "none known to node1, in term 7\n")

@@ -157,7 +157,7 @@ def test_delete_with_a_prefix(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     assert "An empty KEY with --prefix would remove all keys." in result.err
 
 
-def test_the_past(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+def test_get_and_range_read_at_the_given_revision(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     raftctl("kv", "get", "k", "--revision", "7")
     assert daemon.asked("Get")[0]["revision"] == 7
     raftctl("kv", "range", "k", "--revision", "7")
@@ -218,7 +218,7 @@ def test_range_on_a_terminal_is_a_table(
     assert ("word " * 40).rstrip() in raftctl("kv", "range", "app/").text, "a pipe gets all of it"
 
 
-def test_an_empty_range_ends_with_0(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+def test_an_empty_range_exits_with_status_0(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     daemon.answers["Range"] = {"items": [], "more": False}
     result = raftctl("kv", "range", "nothing/")
     assert (result.code, result.out, result.err) == (0, b"", "")
@@ -260,7 +260,7 @@ def test_cas_is_a_transaction(
         ),
     ],
 )
-def test_cas_says_what_there_is_instead(
+def test_a_failed_cas_reports_the_current_value(
     daemon: FakeDaemon, raftctl: Raftctl, found: list[Any], sentence: str
 ) -> None:
     results = [{"items": found, "more": False, "deleted": 0}]
@@ -317,8 +317,9 @@ def test_a_value_goes_through_a_pipe_untouched(
 HELD = {"lease": 41, "ttl_ms": 30_000, "until_ms": 10**12}
 
 
-def test_a_key_for_some_time(daemon: FakeDaemon, raftctl: Raftctl) -> None:
-    """It belongs to a lease, and raftctl says until when."""
+def test_a_key_with_a_ttl_gets_a_lease_and_its_expiry_is_printed(
+    daemon: FakeDaemon, raftctl: Raftctl
+) -> None:
     until_ms = int((time.clock_gettime(time.CLOCK_BOOTTIME) + 30) * 1000)
     daemon.answers["Grant"] = HELD | {"until_ms": until_ms}
     shown = raftctl("kv", "put", "--ttl", "30s", "k", "v").text
@@ -330,7 +331,7 @@ def test_a_key_for_some_time(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     assert found == {"revision": 42, "existed": False, "lease": 41, "ttl_ms": 30_000}
 
 
-def test_less_than_the_shortest_time(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+def test_a_ttl_below_the_minimum_reports_the_minimum(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     daemon.answers["Grant"] = HELD | {"ttl_ms": 7000}
     shown = raftctl("kv", "put", "--ttl", "1s", "k", "v").text
     assert shown.endswith(": the minimum TTL is 7.0 s\n")
@@ -339,14 +340,16 @@ def test_less_than_the_shortest_time(daemon: FakeDaemon, raftctl: Raftctl) -> No
 @pytest.mark.parametrize(
     ("text", "ttl"), [("90s", 90), ("5min", 300), ("5m", 300), ("2h", 7200), ("3650d", 315_360_000)]
 )
-def test_units_of_time(daemon: FakeDaemon, raftctl: Raftctl, text: str, ttl: int) -> None:
+def test_a_ttl_accepts_units_of_time(
+    daemon: FakeDaemon, raftctl: Raftctl, text: str, ttl: int
+) -> None:
     daemon.answers["Grant"] = HELD
     assert raftctl("kv", "put", "--ttl", text, "k", "v").code == 0
     assert daemon.asked("Grant")[0]["ttl_ms"] == ttl * 1000
 
 
 @pytest.mark.parametrize("text", ["", "0", "0s", "-1s", "1,5h", "1x", "3651d", "9" * 20 + "s"])
-def test_no_such_time(daemon: FakeDaemon, raftctl: Raftctl, text: str) -> None:
+def test_an_invalid_ttl_is_a_usage_error(daemon: FakeDaemon, raftctl: Raftctl, text: str) -> None:
     result = raftctl("kv", "put", "--ttl", text, "k", "v")
     assert (result.code, daemon.calls) == (2, [])
     assert f"{text!r} is not a duration" in result.err

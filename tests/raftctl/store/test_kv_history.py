@@ -51,7 +51,9 @@ def _events(daemon: FakeDaemon) -> None:
     daemon.answers["Range"] = then
 
 
-def test_a_table(daemon: FakeDaemon, raftctl: Raftctl, golden: Golden) -> None:
+def test_the_history_of_a_key_or_prefix_is_a_table(
+    daemon: FakeDaemon, raftctl: Raftctl, golden: Golden
+) -> None:
     golden.check("kv_history", raftctl("kv", "history", "app/mode").text, columns=110)
     asked = {"key": K, "prefix": False, "limit": 20, "timeout_ms": 4500}
     assert daemon.asked("History") == [asked]
@@ -61,12 +63,14 @@ def test_a_table(daemon: FakeDaemon, raftctl: Raftctl, golden: Golden) -> None:
         assert daemon.asked("History")[-1] == expected
 
 
-def test_differences(daemon: FakeDaemon, raftctl: Raftctl, golden: Golden) -> None:
+def test_patch_shows_the_differences_between_versions(
+    daemon: FakeDaemon, raftctl: Raftctl, golden: Golden
+) -> None:
     golden.check("kv_history_patch", raftctl("kv", "history", "-p", "app/mode").text, columns=110)
     assert [asked["revision"] for asked in daemon.asked("Range")] == [14, 11, 6]
 
 
-def test_differences_that_cannot_be_shown(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+def test_patch_reports_binary_and_trimmed_values(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     daemon.answers["History"] = {"events": [event(9, b"\xff", 2)], "more": False, "trimmed": 9}
     assert "  (not text: 22 B before, 1 B now)\n" in raftctl("kv", "history", "-p", "k").text
     daemon.answers["Range"] = TRIMMED
@@ -81,7 +85,7 @@ def test_a_remote_client_is_named(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     assert json.loads(raftctl("kv", "history", "k", "-o", "json").text)["client"] == "patroni"
 
 
-def test_json(raftctl: Raftctl) -> None:
+def test_json_has_an_object_for_each_change(raftctl: Raftctl) -> None:
     lines = raftctl("kv", "history", "app/mode", "-p", "-o", "json").text.splitlines()
     first, second, *_, last = map(json.loads, lines)
     assert (first["change"], "value" in first, first["before"]) == (
@@ -104,7 +108,7 @@ def test_json(raftctl: Raftctl) -> None:
     assert (last["change"], "before" in last) == ("new", False)
 
 
-def test_a_key_that_was_deleted_with_its_lease(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+def test_a_deletion_by_a_lease_identifies_the_lease(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     events = [event(9, None, 0, lease=7), event(7, b"v", 1, lease=6)]
     daemon.answers["History"] = {"events": events, "more": False, "trimmed": 0}
     _, ended, new = raftctl("kv", "history", "k").text.splitlines()
@@ -114,7 +118,7 @@ def test_a_key_that_was_deleted_with_its_lease(daemon: FakeDaemon, raftctl: Raft
     assert (found["change"], found["lease"]) == ("deleted", 7)
 
 
-def test_pages(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+def test_a_long_history_is_read_in_pages(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     """All changes of one revision come together, so an answer may have more than was asked for."""
 
     def answer(asked: dict[str, Any]) -> Any:
@@ -129,14 +133,16 @@ def test_pages(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     assert [asked["limit"] for asked in daemon.asked("History")] == [1000, 1000, 500]
 
 
-def test_a_key_without_history(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+def test_a_key_without_history_exits_with_status_5(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     daemon.answers["History"] = {"events": [], "more": False, "trimmed": 0}
     result = raftctl("kv", "history", "k")
     assert (result.code, result.err) == (5, 'raftctl: no change of the key "k" is recorded\n')
     assert raftctl("kv", "history", "k/").code == 0
 
 
-def test_revert(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+def test_revert_writes_the_earlier_value_unless_the_key_has_changed(
+    daemon: FakeDaemon, raftctl: Raftctl
+) -> None:
     now = {"items": [canned.item(b"app/mode", b"now", 15)], "more": False, "revision": 15}
     daemon.answers["Range"] = lambda asked: then(asked) if "revision" in asked else now
     result = raftctl("kv", "revert", "app/mode", "--to", "8")
@@ -175,7 +181,7 @@ def test_revert_to_the_present_changes_nothing(daemon: FakeDaemon, raftctl: Raft
         (TRIMMED, "the history before revision 5 has been trimmed (limits.history_bytes)"),
     ],
 )
-def test_revert_to_what_is_not_there(
+def test_revert_to_an_unavailable_value_exits_with_status_5(
     daemon: FakeDaemon, raftctl: Raftctl, answer: Any, sentence: str
 ) -> None:
     daemon.answers["Range"] = answer

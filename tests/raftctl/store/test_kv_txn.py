@@ -1,4 +1,4 @@
-"""`raftctl kv txn`: what is asked, and what is said about the answer."""
+"""`raftctl kv txn`: the transaction that it sends, and how it reports the outcome."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def refused(*failed: int, results: Any = ()) -> dict[str, Any]:
         (("--base64", "--put", K, V), {"then": [{"put": K, "value": V}]}),
     ],
 )
-def test_options(
+def test_each_option_becomes_a_comparison_or_an_operation(
     daemon: FakeDaemon, raftctl: Raftctl, words: tuple[str, ...], asked: dict[str, Any]
 ) -> None:
     result = raftctl("kv", "txn", *words)
@@ -100,7 +100,7 @@ def test_what_was_read_is_shown(daemon: FakeDaemon, raftctl: Raftctl) -> None:
         (("--if-held", "k", "7"), '"k" is not held with token 7'),
     ],
 )
-def test_which_comparison_was_false(
+def test_a_failed_transaction_reports_the_false_comparison(
     daemon: FakeDaemon, raftctl: Raftctl, words: tuple[str, ...], sentence: str
 ) -> None:
     found = NOTHING | {"items": [canned.item(b"k", b"v")]}
@@ -125,7 +125,7 @@ def test_lost_results_are_not_taken_for_missing_keys(daemon: FakeDaemon, raftctl
     assert json.loads(raftctl("-o", "json", *words).text) == answer
 
 
-def test_several_comparisons_from_a_file(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+def test_all_false_comparisons_of_a_file_are_reported(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     daemon.answers["Txn"] = refused(0, 2)
     compare = [
         {"key": "k", "is": "<", "version": 7},
@@ -159,7 +159,7 @@ def test_several_comparisons_from_a_file(daemon: FakeDaemon, raftctl: Raftctl) -
         (("-",), '{"if": []}', '-: unknown field "if"; did you mean "compare"?'),
     ],
 )
-def test_command_lines_that_make_no_sense(
+def test_invalid_arguments_are_usage_errors(
     daemon: FakeDaemon, raftctl: Raftctl, words: tuple[str, ...], stdin: str, sentence: str
 ) -> None:
     result = raftctl("kv", "txn", *words, stdin=stdin.encode())

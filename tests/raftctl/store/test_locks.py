@@ -72,14 +72,16 @@ def test_the_locks_of_units_are_only_in_the_json(raftctl: Raftctl, daemon: FakeD
     assert json.loads(raftctl("locks", "-o", "json").text)["lock"] == "raftd/units/app.service"
 
 
-def test_a_token_is_checked(raftctl: Raftctl) -> None:
+def test_check_succeeds_only_with_the_holders_token(raftctl: Raftctl) -> None:
     assert raftctl("locks", "check", "backup", "42").text == "held by root@node1\n"
     old = raftctl("locks", "check", "backup", "12")
     assert old.code == ExitCode.COMPARE_FAILED
     assert old.err == 'raftctl: root@node1 holds the lock "backup" with token 42\n'
 
 
-def test_the_holder_is_told_to_give_a_lock_back(raftctl: Raftctl, daemon: FakeDaemon) -> None:
+def test_break_closes_the_holders_lease_with_the_reason(
+    raftctl: Raftctl, daemon: FakeDaemon
+) -> None:
     done = raftctl("locks", "break", "backup", "--reason", "it hangs")
     assert done.text == "root@node1 must release the lock within 16 s\n"
     (asked,) = daemon.asked("Close")
@@ -87,7 +89,9 @@ def test_the_holder_is_told_to_give_a_lock_back(raftctl: Raftctl, daemon: FakeDa
 
 
 @pytest.mark.parametrize("words", [("check", "x", "1"), ("break", "x", "--reason", "y")])
-def test_a_lock_that_nobody_has(raftctl: Raftctl, words: tuple[str, ...]) -> None:
+def test_a_lock_that_is_not_held_exits_with_status_5(
+    raftctl: Raftctl, words: tuple[str, ...]
+) -> None:
     result = raftctl("locks", *words)
     assert result.code == ExitCode.NOT_FOUND
     assert (
@@ -143,7 +147,7 @@ def test_a_command_is_not_started_without_a_lock(
     assert said in result.err
 
 
-def test_a_lock_may_be_broken_although_nobody_has_answered(
+def test_a_break_with_an_unknown_outcome_exits_with_status_9(
     raftctl: Raftctl, daemon: FakeDaemon
 ) -> None:
     daemon.answers["Close"] = Error("io.raftd.Leases.OutcomeUnknown", {"reason": "silence"})
@@ -151,7 +155,7 @@ def test_a_lock_may_be_broken_although_nobody_has_answered(
     assert (result.code, "may still take effect" in result.err) == (9, True)
 
 
-def test_there_must_be_a_daemon_a_name_and_a_command(raftctl: Raftctl) -> None:
+def test_lock_requires_a_node_a_name_and_a_command(raftctl: Raftctl) -> None:
     assert raftctl("--socket", "/none", "lock", "x", "--", "true").code == ExitCode.NO_DAEMON
     assert raftctl("lock", "backup").code == ExitCode.USAGE
     assert raftctl("lock", "backup", "--wait", "soon", "--", "true").code == ExitCode.USAGE

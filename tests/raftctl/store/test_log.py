@@ -117,7 +117,7 @@ def test_checks_of_the_state_are_shown_on_request_only(
     assert _indexes(raftctl, "--all", "--from", "150", "-n", "3") == [150, 151, 152]
 
 
-def test_an_index_after_the_end_ends_with_5(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+def test_an_index_after_the_end_exits_with_status_5(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     result = raftctl("log", "tail", "--from", "7")
     assert (result.code, result.err) == (
         5,
@@ -125,7 +125,9 @@ def test_an_index_after_the_end_ends_with_5(daemon: FakeDaemon, raftctl: Raftctl
     )
 
 
-def test_an_index_before_the_start_ends_with_5(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+def test_an_index_before_the_start_exits_with_status_5(
+    daemon: FakeDaemon, raftctl: Raftctl
+) -> None:
     """Entries that a snapshot has replaced are not skipped silently."""
     daemon.answers["GetLogInfo"] = {"info": canned.log_info(first_index=4)}
     result = raftctl("log", "tail", "--from", "3")
@@ -195,7 +197,7 @@ def test_show_cuts_a_long_payload_and_says_so(daemon: FakeDaemon, raftctl: Raftc
     assert shown[-1].startswith("00002700  00 00")
 
 
-def test_show_of_a_missing_entry_ends_with_5(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+def test_show_of_a_missing_entry_exits_with_status_5(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     parameters = {"index": 7, "first_index": 1, "last_index": 6}
     daemon.answers["GetLogEntry"] = Error("io.raftd.Node.NoSuchEntry", parameters)
     result = raftctl("log", "show", "7")

@@ -28,7 +28,9 @@ from raftd.varlink.handlers import txn
         ('{\n"then":\u00a0[]}', 'line 2 is `"then":<U+00A0>[]}`, with U+00A0 NO-BREAK SPACE'),
     ],
 )
-def test_what_is_wrong(daemon, raftctl, text, sentence):
+def test_an_invalid_file_is_a_usage_error_that_explains_the_problem(
+    daemon, raftctl, text, sentence
+):
     result = raftctl("kv", "txn", "-", stdin=text.encode())
     assert (result.code, daemon.calls) == (2, [])
     assert sentence in result.err
