@@ -57,7 +57,9 @@ class Store:
         return {"succeeded": succeeded, "revision": 0, "failed": [], "results": []}
 
     def txn_after_another_claim(self, asked: Parameters) -> Parameters:
-        self.put(json.dumps(OTHER_RUN))
+        """Apply a transaction, but let another host claim the next run before the first one."""
+        if self.record()["run"] != OTHER_RUN["run"]:
+            self.put(json.dumps(OTHER_RUN))
         return self.txn(asked)
 
     def status(self, _: Parameters) -> Parameters:
