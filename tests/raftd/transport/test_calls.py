@@ -242,12 +242,15 @@ async def test_a_node_that_has_stopped_answering_calls_nobody(scheduler, tmp_pat
 
 
 async def test_calls_reach_a_peer_at_its_new_address() -> None:
-    async with transport(echo) as one, transport(echo) as two, caller() as client:
-        client.set_peer("a", one.address)
-        client.set_peer("a", one.address)
-        await eventually(lambda: client.call("a", b"x", 5))
-        client.set_peer("a", two.address)
-        await eventually(lambda: client.call("a", b"x", 5))
+    async def moved(request: bytes) -> bytes:
+        return b"new address got " + request
+
+    async with transport(echo) as old, transport(moved) as new, caller() as client:
+        client.set_peer("a", old.address)
+        client.set_peer("a", old.address)
+        assert await eventually(lambda: client.call("a", b"x", 5)) == b"answer to x"
+        client.set_peer("a", new.address)
+        assert await eventually(lambda: client.call("a", b"x", 5)) == b"new address got x"
     client.remove_peer("never heard of")
 
 
