@@ -70,7 +70,9 @@ def changed(members: Configuration, change: KeyChange) -> dict[str, MemberKeys]:
         case _:
             assert_never(change)
     keys = {**members.keys, change.name: new}
-    listed = [one for each in keys.values() for one in each.certificates if one != AUTHORITY]
+    listed: list[bytes] = []
+    for member in keys.values():
+        listed += [certificate for certificate in member.certificates if certificate != AUTHORITY]
     if len(set(listed)) < len(listed):
         raise ChangeRefused(f"another member has the certificate of {change.name}")
     return keys
@@ -95,7 +97,8 @@ def invited(members: Configuration, token: Token | None) -> MemberKeys | None:
 
 
 def _joined(old: MemberKeys, change: UseToken) -> MemberKeys:
-    token, again = old.token, f"run `raftctl members token {change.name}` on a member"
+    token = old.token
+    again = f"run `raftctl members token {change.name}` on a member"
     if token is None or token.hash != change.hash:
         raise ChangeRefused(f"a newer token has replaced this one; use the newer one, or {again}")
     if change.certificate in old.certificates:

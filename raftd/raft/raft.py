@@ -329,6 +329,7 @@ class Raft:
         entries = log.slice(state.given_index + 1, 2**62)
         assert entries is not None, "entries stay in memory until they are saved"
         commit_index = min(state.commit_index, state.persisted_index)
+        # This runs in every turn, and most lists are empty. The checks save the calls for those.
         update = Update(
             _taken(state.messages) if state.messages else (),
             hard_state if hard_state != state.given_hard_state else None,

@@ -54,7 +54,8 @@ class Batches:
         Only the short batches of `Pace.apply` wait for `flush`. Others get a transaction of their
         own, without the lock, so that no reader waits for a slow command.
         """
-        level, last = batch[0].feature_level, batch[-1]
+        level = batch[0].feature_level
+        last = batch[-1]
         if level == self._level and is_paced():
             return self._add(batch, context)
         self.flush()
@@ -65,7 +66,9 @@ class Batches:
             kept = self.context if context is None else context(results)
             answers.keep(cursor, batch, results)
             cursor.execute(_ADVANCE, (last.index, last.term, kept))
-        self.index, self.term, self.context, self._level = last.index, last.term, kept, level
+        self.index, self.term = last.index, last.term
+        self.context = kept
+        self._level = level
         return results
 
     def _add(self, batch: Sequence[Committed], context: MakeContext | None) -> list[bytes]:

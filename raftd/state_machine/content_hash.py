@@ -27,8 +27,10 @@ def _texts(connection: sqlite3.Connection, table: str) -> Iterator[str]:
     """
     columns = connection.execute("SELECT name, pk FROM pragma_table_info(?)", (table,)).fetchall()
     if not columns:
-        return  # an index: it says nothing that is not in its table
-    key = ", ".join(name for name, place in sorted(columns, key=lambda each: each[1]) if place)
+        return  # This is an index, which contains nothing that is not in its table.
+    # `pk` is a column's position in the primary key, or 0 for all other columns.
+    key_columns = sorted((place, name) for name, place in columns if place)
+    key = ", ".join(name for _, name in key_columns)
     row = " || ' ' || ".join(f"quote({name})" for name, _ in columns)
     size = " + ".join(f"ifnull(length({name}), 0)" for name, _ in columns)
     after: tuple[object, ...] = ()
@@ -37,12 +39,12 @@ def _texts(connection: sqlite3.Connection, table: str) -> Iterator[str]:
         where = f"WHERE ({key}) > ({', '.join('?' * len(after))})" if after else ""
         chunk = f"FROM {table} {where} ORDER BY {key} LIMIT ?"
         arguments = (*after, rows)
-        (found,) = connection.execute(
+        (chunk_bytes,) = connection.execute(
             f"SELECT total(size) FROM (SELECT {size} AS size {chunk})",  # noqa: S608
             arguments,
         ).fetchone()
-        if found > _BYTES and rows > 1:
-            rows = max(1, int(rows * _BYTES / found))
+        if chunk_bytes > _BYTES and rows > 1:
+            rows = max(1, int(rows * _BYTES / chunk_bytes))
             continue
         (text,) = connection.execute(
             f"SELECT group_concat(text, x'0a') FROM (SELECT {row} AS text {chunk})",  # noqa: S608
@@ -56,4 +58,5 @@ def _texts(connection: sqlite3.Connection, table: str) -> Iterator[str]:
         ).fetchone()
         if last is None:
             return
-        after, rows = last, _ROWS
+        after = last
+        rows = _ROWS

@@ -147,14 +147,16 @@ def _why_not_opened(path: Path) -> tuple[int, Path]:
         os.close(os.open(file, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC))
         if os.statvfs(file).f_flag & os.ST_RDONLY:
             return errno.EROFS, path
-        for file in (path.parent, *(each for each in files(path) if os.path.lexists(each))):
+        existing = [candidate for candidate in files(path) if os.path.lexists(candidate)]
+        for file in (path.parent, *existing):
             if file != path.parent and stat.S_ISDIR(file.stat().st_mode):
                 return errno.EISDIR, file
             if not os.access(file, os.R_OK | os.W_OK, effective_ids=True):
                 return errno.EACCES, file
     except OSError as error:
         return error.errno or errno.EIO, file
-    return errno.EMFILE, path  # accessible now, and only a lack of descriptors is that transient
+    # Everything is accessible now. Only a lack of file descriptors disappears that quickly.
+    return errno.EMFILE, path
 
 
 @contextlib.contextmanager

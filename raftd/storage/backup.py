@@ -212,19 +212,24 @@ def _decode(body: bytes, path: Path) -> Backup:
         about = Backup(**fields)
     except TypeError:
         raise InvalidBackup(f"{path}: the backup's metadata is corrupt") from None
-    numbers = (about.last_included_index, about.last_included_term, about.time_ms, about.size)
-    texts = (about.node, about.version, about.cluster_id, about.sha256)
-    if (
-        number != FORMAT
-        or any(type(each) is not int or each < 0 for each in numbers)
-        or any(not isinstance(each, str) for each in texts)
-        or len(about.cluster_id) != 32
-        or not _HEX.fullmatch(about.cluster_id)
-        or not isinstance(about.members, dict)
-        or any(not isinstance(address, str) for address in about.members.values())
-    ):
+    if number != FORMAT or not _has_valid_fields(about):
         raise InvalidBackup(f"{path}: the backup's metadata is corrupt")
     return about
+
+
+def _has_valid_fields(about: Backup) -> bool:
+    """Return whether the values from the JSON text have the types that `Backup` declares."""
+    numbers = (about.last_included_index, about.last_included_term, about.time_ms, about.size)
+    if not all(type(number) is int and number >= 0 for number in numbers):
+        return False
+    texts = (about.node, about.version, about.cluster_id, about.sha256)
+    if not all(isinstance(text, str) for text in texts):
+        return False
+    if len(about.cluster_id) != 32 or not _HEX.fullmatch(about.cluster_id):
+        return False
+    return isinstance(about.members, dict) and all(
+        isinstance(address, str) for address in about.members.values()
+    )
 
 
 def trailer(about: Backup) -> bytes:

@@ -101,16 +101,27 @@ def recover(
     return recovery
 
 
+def _segments_in_order(names: list[str]) -> list[tuple[tuple[int, int], str]]:
+    """Return the sequence number and first index of each segment, with its file name."""
+    segments = []
+    for name in names:
+        position = parse_name(name)
+        if position is not None:
+            segments.append((position, name))
+    return sorted(segments)
+
+
 def _headers(
     files: Files, directory: Path, names: list[str], cluster_id: bytes
 ) -> list[tuple[Path, Header | None]]:
     """Return every segment's header, in order. For the newest segment it is None if invalid."""
-    found = sorted((parsed, name) for name in names if (parsed := parse_name(name)) is not None)
-    if not found:
+    segments = _segments_in_order(names)
+    if not segments:
         raise DirectoryDamaged(directory, "the log has no segment files")
+    _, newest_name = segments[-1]
     headers: list[tuple[Path, Header | None]] = []
     previous: tuple[int, int] | None = None
-    for (sequence, first), name in found:
+    for (sequence, first), name in segments:
         path = directory / name
         if previous is not None and sequence != previous[0] + 1:
             reason = f"segment {previous[0] + 1} of the log is missing, or a segment is duplicated"
@@ -122,7 +133,7 @@ def _headers(
         except HeaderError as error:
             if error.newer:
                 raise DirectoryMismatch(path, str(error)) from error
-            if name != found[-1][1]:
+            if name != newest_name:
                 raise DirectoryDamaged(path, str(error), offset=0, first_index=first) from error
             headers.append((path, None))
             continue

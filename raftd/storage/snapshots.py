@@ -201,8 +201,12 @@ class Snapshots:
 
 def names_in(files: Files, directory: Path) -> list[tuple[int, int]]:
     """Return the last index and term of each snapshot, valid or not, the oldest first."""
-    found = [match for name in files.listdir(directory) if (match := _NAME.fullmatch(name))]
-    return sorted((int(match[1]), int(match[2])) for match in found if match[3] == "meta")
+    positions = []
+    for name in files.listdir(directory):
+        match = _NAME.fullmatch(name)
+        if match and match[3] == "meta":
+            positions.append((int(match[1]), int(match[2])))
+    return sorted(positions)
 
 
 def file_name(index: int, term: int, suffix: str) -> str:

@@ -372,13 +372,16 @@ class Wal:
 
     def _describe(self, segment: Segment) -> SegmentInfo:
         first, last = self._index.live(segment.header.sequence)
-        some = first <= last
+        if first > last:
+            return SegmentInfo(
+                segment.path.name, None, None, None, None, segment.used, segment.header.size
+            )
         return SegmentInfo(
             segment.path.name,
-            first if some else None,
-            last if some else None,
-            self._index.term(first) if some else None,
-            self._index.term(last) if some else None,
+            first,
+            last,
+            self._index.term(first),
+            self._index.term(last),
             segment.used,
             segment.header.size,
         )

@@ -148,11 +148,12 @@ class Tls:
         passes, because OpenSSL may have chosen the expired certificate although it has both."""
         now = time.time()
         own, *signers = map(x509.certificate, chain)
-        valid = {(ca.subject, ca.key) for ca in self._renewals if ca.start <= now <= ca.end}
-        for each in (own, *(ca for ca in signers if (ca.subject, ca.key) not in valid)):
-            if now < each.start:
+        renewed = {(ca.subject, ca.key) for ca in self._renewals if ca.start <= now <= ca.end}
+        not_renewed = [ca for ca in signers if (ca.subject, ca.key) not in renewed]
+        for certificate in (own, *not_renewed):
+            if now < certificate.start:
                 return "certificate is not yet valid"
-            if now > each.end:
+            if now > certificate.end:
                 return "certificate has expired"
         return None
 

@@ -61,7 +61,8 @@ async def agreed_time_ms(core: Core, peers: Peers) -> int:
 
 async def _compare(core: Core, peers: Peers) -> None:
     """Ask the voters. Once a majority agrees, a slow or dead voter is not waited for."""
-    name, voters = core.state.name, core.state.configuration.voters
+    name = core.state.name
+    voters = core.state.configuration.voters
     asked = monotonic_time()
     own = [core.wall_clock()] if name in voters else []
 
@@ -71,7 +72,7 @@ async def _compare(core: Core, peers: Peers) -> None:
 
     reports = await poll(
         peers,
-        [each for each in voters if each != name],
+        [voter for voter in voters if voter != name],
         max(_MIN_TIMEOUT, core.settings.raft.election_timeout[0] / 2),
         is_enough=lambda reports: is_agreement(offsets(reports)),
     )

@@ -207,7 +207,8 @@ class Degradation:
 
         The others must form a majority without this node, because its longer log makes it refuse
         them its vote."""
-        own, waited = self._state.name, self._lag.uncommitted_s
+        own = self._state.name
+        waited = self._lag.uncommitted_s
 
         def time_of(name: str) -> float:
             return found.commit_time(
@@ -219,7 +220,8 @@ class Degradation:
         if name is None:
             return False
         cause = f"it could not commit for {_time(waited)}, although its heartbeats were answered"
-        if lost := [each for each in sorted(found.reports) if found.has_failed(own, each)]:
+        lost = [peer for peer in sorted(found.reports) if found.has_failed(own, peer)]
+        if lost:
             cause += f": large messages to {', '.join(lost)} are lost; compare the MTUs"
         self._step_down(name, "no-progress", cause)
         return True

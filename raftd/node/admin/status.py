@@ -171,18 +171,21 @@ class Status:
     async def cluster(self, *, timeout: float) -> ClusterStatus:
         """Poll all other members, for at most `timeout` seconds, and combine their reports."""
         state = self._state
-        asked_ms, deadline = self._now_ms(), trio.current_time() + timeout
+        asked_ms = self._now_ms()
+        deadline = trio.current_time() + timeout
         self._write_test.start()
         examined = self._core.scheduler.in_task(partial(self._examination.vitals, is_local=True))
         reports = await poll(self._peers, state.peers, timeout, vitals=True)
         vitals = await examined
-        if self._core.raft.has_quorum() or any(each.has_quorum for each in reports.values()):
+        if self._core.raft.has_quorum() or any(report.has_quorum for report in reports.values()):
             await self._write_test.wait(deadline)
         reports[state.name] = msgspec.structs.replace(
             self.report(), time_ms=asked_ms, vitals=vitals
         )
-        status, leader = self._combine(reports), _leader(reports)
-        refused = {each.name for each in (leader.peers if leader else ()) if each.refused}
+        status = self._combine(reports)
+        leader = _leader(reports)
+        followers = leader.peers if leader else ()
+        refused = {follower.name for follower in followers if follower.refused}
         diagnosis = Diagnosis(
             status,
             reports,
@@ -194,6 +197,7 @@ class Status:
         return msgspec.structs.replace(status, findings=diagnosis.findings())
 
     def _combine(self, reports: dict[str, NodeReport]) -> ClusterStatus:
+        """Return the status of the cluster, given the reports of the members that responded."""
         state = self._state
         configuration = state.configuration
         own = reports[state.name]
@@ -203,13 +207,20 @@ class Status:
             self._member(name, reports.get(name), leader, followers.get(name))
             for name in configuration.members
         )
-        healthy = {each.name for each in members if each.reachable and each.problem is None}
+        healthy = {member.name for member in members if member.reachable and member.problem is None}
         reason = self._why_not(leader, own, healthy)
         writable = reason is None
-        lost = {name for name, each in reports.items() if each.data_lost}
+        # A node whose data files were deleted still works, but would not survive a restart.
+        lost = {name for name, report in reports.items() if report.data_lost}
         spare = _spare(configuration.voters, healthy - lost)
         if configuration.is_joint:
             spare = min(spare, _spare(configuration.outgoing_voters, healthy - lost))
+        needs_every_voter = writable and spare <= 0
+        must_not_stop = []
+        for member in members:
+            is_needed = needs_every_voter and member.voter and member.name in healthy
+            if is_needed or member.name in lost:
+                must_not_stop.append(member.name)
         return ClusterStatus(
             node=state.name,
             cluster_id=self._core.disk.identity.cluster_id.hex(),
@@ -222,16 +233,11 @@ class Status:
             voters=len(configuration.voters),
             quorum=quorum.size(configuration.voters),
             failures_tolerated=max(0, spare) if writable else 0,
-            must_not_stop=tuple(
-                each.name
-                for each in members
-                if (writable and spare <= 0 and each.voter and each.name in healthy)
-                or each.name in lost
-            ),
+            must_not_stop=tuple(must_not_stop),
             members=_with_clocks(members, reports, own.time_ms),
             joint=configuration.is_joint,
             removed=state.is_removed,
-            grace_ms=max(each.grace_ms for each in reports.values()),
+            grace_ms=max(report.grace_ms for report in reports.values()),
             restore_wait_ms=leader.restore_wait_ms if leader else 0,
         )
 
@@ -334,16 +340,16 @@ def _with_clocks(
     """Add how far the clocks are ahead of `own_ms`, the members' own warnings, and one for each
     clock that differs from most others."""
     clocks = wrong_clocks(reports)
-    return tuple(
-        msgspec.structs.replace(
-            each,
-            clock_ms=reports[each.name].time_ms - own_ms,
-            warnings=tuple(filter(None, (reports[each.name].warning, clocks.get(each.name)))),
-        )
-        if each.name in reports
-        else each
-        for each in members
-    )
+    completed = []
+    for member in members:
+        report = reports.get(member.name)
+        if report is None:
+            completed.append(member)
+            continue
+        clock_ms = report.time_ms - own_ms
+        warnings = tuple(text for text in (report.warning, clocks.get(member.name)) if text)
+        completed.append(msgspec.structs.replace(member, clock_ms=clock_ms, warnings=warnings))
+    return tuple(completed)
 
 
 def _membership(members: Configuration, name: str) -> str:

@@ -130,25 +130,34 @@ class Recorder:
             self.awaits_commit, self._worked_at = False, None
 
     def _lost(self) -> None:
-        state, now = self._state, trio.current_time()
-        # With a new leader, `last_leader_contact` is about that one already.
+        """Record that this node has lost its leader, which was another node."""
+        state = self._state
+        now = trio.current_time()
+        # If there is a new leader, `last_leader_contact` already refers to the new one.
         contact = state.last_leader_contact if state.leader is None else -math.inf
-        if self._worked_at is None and contact > -math.inf:
+        has_contact = contact > -math.inf
+        if self._worked_at is None and has_contact:
             self._worked_at = contact
         self._loss_is_recorded = state.current_term > self._term or not self._repeats("leader-lost")
-        if self._loss_is_recorded:
-            peers = self._peers
-            refusal = peers.refused.get(self._leader) or peers.refused_by.get(self._leader)
-            is_transfer = self._core.raft.handed_over_term == self._term
-            self._add(
-                "leader-lost",
-                self._term,
-                leader=self._leader,
-                reason="transfer" if is_transfer else "refused" if refusal else "",
-                text=refusal or peers.trouble_with(self._leader) or "",
-                duration_ms=_ms_since(contact) if contact > -math.inf else 0,
-                paused_ms=self._pauses.longest_ms(contact if contact > -math.inf else now),
-            )
+        if not self._loss_is_recorded:
+            return
+        peers = self._peers
+        refusal = peers.refused.get(self._leader) or peers.refused_by.get(self._leader)
+        if self._core.raft.handed_over_term == self._term:
+            reason = "transfer"
+        elif refusal:
+            reason = "refused"
+        else:
+            reason = ""
+        self._add(
+            "leader-lost",
+            self._term,
+            leader=self._leader,
+            reason=reason,
+            text=refusal or peers.trouble_with(self._leader) or "",
+            duration_ms=_ms_since(contact) if has_contact else 0,
+            paused_ms=self._pauses.longest_ms(contact if has_contact else now),
+        )
 
     def _stepped_down(self) -> None:
         state, now = self._state, trio.current_time()

@@ -45,16 +45,16 @@ def found(
     Returns its configuration, the voter's keyring, and a token for each other member. Those members
     become voters when they have joined, except for `learners`."""
     invited = {other: new(now_ms) for other in addresses if other != name}
+    own_keys = {name: MemberKeys((key.certificate,))}
+    for other, (_, token) in invited.items():
+        own_keys[other] = MemberKeys(token=token)
     members = Configuration(
         (name,),
         learners=tuple(sorted(invited)),
         addresses=dict(addresses),
         since=dict.fromkeys(invited, _FIRST_ENTRY),
         promotions={other: "" for other in invited if other not in learners},
-        own_keys={
-            name: MemberKeys((key.certificate,)),
-            **{other: MemberKeys(token=token) for other, (_, token) in invited.items()},
-        },
+        own_keys=own_keys,
     )
     tokens = {
         other: text(other, addresses[other], secret, members, [name])

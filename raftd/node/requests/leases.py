@@ -142,7 +142,10 @@ class Leases:
     # ---- on the leader
 
     def restore_wait_ms(self) -> int:
-        return int(times.founding_left(trio.current_time()) * 1000) if (times := self._times) else 0
+        """Return for how long a restored cluster still grants no leases, or 0."""
+        if self._times is None:
+            return 0
+        return int(self._times.founding_left(trio.current_time()) * 1000)
 
     def handle_age(self, request: AgeRequest) -> Future[AgeResponse]:
         if (times := self._count()) is None:
@@ -214,29 +217,46 @@ class Leases:
     async def _confirm(
         self, times: LeaseTimes, request: KeepAliveRequest, sender: str
     ) -> KeepAliveResponse:
+        """Renew the leases, and respond once a majority has confirmed that this node is the leader.
+        Raises CallFailed."""
         read_index = await self._check_client(request, sender)
         times.renew(request.ids, trio.current_time())
-        others = {id_ for id_ in request.ids if not times.is_alive(id_)}
-        end_index = times.end_index(others)
+        # `times` alone can answer for most leases. The others must be looked up in the state.
+        uncertain = {id_ for id_ in request.ids if not times.is_alive(id_)}
+        end_index = times.end_index(uncertain)
         may_lag = self._state.promised_index > self._state.commit_index
         if read_index is None:
-            read_index = await self._ask_majority(request, sender, needs_index=bool(others))
-        if not others:
+            read_index = await self._ask_majority(request, sender, needs_index=bool(uncertain))
+        if not uncertain:
             return KeepAliveResponse((), ())
-        if may_lag:  # a follower may have told a client that its lease was revoked
+        if may_lag:
+            # A follower may already have committed a revocation, and reported it to a client.
             await self._applier.when_applied(read_index)
+        # If the expiry of one of the leases is in the log, the response must reflect it.
         await self._applier.when_applied(end_index)
-        leases = await self._look_up(others, read_index)
-        if aged := [lease for lease in leases if is_long(lease) and not lease.closed]:
-            await self._renew_long(times.term, aged)
+        return await self._renew_from_state(times, uncertain, read_index)
+
+    async def _renew_from_state(
+        self, times: LeaseTimes, ids: set[int], read_index: int
+    ) -> KeepAliveResponse:
+        """Look these leases up, and report which of them are gone or closed. Long leases are also
+        renewed in the log, and direct leases by the voters. Raises CallFailed."""
+        leases = await self._look_up(ids, read_index)
+        long_leases = [lease for lease in leases if is_long(lease) and not lease.closed]
+        if long_leases:
+            await self._renew_long(times.term, long_leases)
             await self._applier.when_applied(read_index)
-            leases = await self._look_up(others, read_index)
-        gone = others - {lease.id for lease in leases}
+            leases = await self._look_up(ids, read_index)
+
+        gone = ids - {lease.id for lease in leases}
         closed = [(lease.id, lease.closed) for lease in leases if lease.closed]
         alive = [lease for lease in leases if not lease.closed]
-        if direct := [lease.id for lease in alive if lease.direct]:
-            renewed = await self._renewals.renew(direct)
-            gone, closed = {*gone, *renewed.gone}, [*closed, *renewed.closed]
+        direct_ids = [lease.id for lease in alive if lease.direct]
+        if direct_ids:
+            from_voters = await self._renewals.renew(direct_ids)
+            gone = {*gone, *from_voters.gone}
+            closed.extend(from_voters.closed)
+        # A client can reuse an id that it has chosen, so the sender may know an outdated TTL.
         chosen = [(lease.id, lease.ttl_ms) for lease in alive if lease.id != lease.granted]
         return KeepAliveResponse(tuple(gone), tuple(closed), tuple(chosen))
 

@@ -84,12 +84,12 @@ class Expiry:
             return
         for lease in self._leases(due):
             self._postponed[lease.id] = now + tick(lease.ttl_ms) / 2
-        still_open = [each for each in self._leases(due) if not each.closed]
+        still_open = [lease for lease in self._leases(due) if not lease.closed]
         if overdue := await self._overdue("ask", still_open):
-            await self._commit(LeaseExpire(tuple(each.id for each in overdue)))
-        closed = [each for each in self._leases(due) if each.closed]
+            await self._commit(LeaseExpire(tuple(lease.id for lease in overdue)))
+        closed = [lease for lease in self._leases(due) if lease.closed]
         if overdue := await self._overdue("refuse", closed):
-            ended = tuple((each.id, each.granted) for each in overdue)
+            ended = tuple((lease.id, lease.granted) for lease in overdue)
             await self._commit(LeaseEnd(self._state.current_term, ended))
 
     def _until_late(self, lease: Lease, now: float) -> float:
@@ -105,7 +105,8 @@ class Expiry:
 
     async def _commit(self, command: LeaseExpire | LeaseEnd) -> None:
         """Append the command, and wait until its effect is visible or the term has changed."""
-        term, index = self._state.current_term, self._append(command)
+        term = self._state.current_term
+        index = self._append(command)
         while self._state.current_term == term and self._applier.applied_index < index:
             await self._core.progressed.park()
         await self._voter.refresh()
@@ -119,22 +120,30 @@ class Expiry:
         judge = self._until_close if action == "ask" else self._until_end
         left = judge(ballot, leases)
         interval = max(POLL_INTERVAL, len(self._voter.leases) / READ_A_SECOND)
-        disputed: dict[int, Lease] = {}  # by position; another response can make them overdue
+        # The leases that only some voters report as overdue, by their position in the question.
+        # A response that is still on its way can complete a majority for them.
+        disputed: dict[int, Lease] = {}
         for at, lease in enumerate(leases):
-            if left[at] > 0:
-                waits = [limit(lease) - each.ages_ms[at] / 1000 for each in ballot.responses]
-                soonest = min(interval, left[at], *(each for each in waits if each > 0))
-                self._postponed[lease.id] = now + max(0.001, soonest)  # ages are in whole ms
-                if min(waits) <= 0:
-                    disputed[at] = lease
+            if left[at] <= 0:
+                continue
+            ages = [response.ages_ms[at] / 1000 for response in ballot.responses]
+            waits = [limit(lease) - age for age in ages]
+            soonest = min(interval, left[at], *(wait for wait in waits if wait > 0))
+            self._postponed[lease.id] = now + max(0.001, soonest)  # ages are in whole ms
+            if min(waits) <= 0:
+                disputed[at] = lease
 
         def confirmed() -> list[Lease]:
-            return [each for at, each in disputed.items() if _is_overdue(ballot, at, each)]
+            return [lease for at, lease in disputed.items() if _is_overdue(ballot, at, lease)]
 
-        again = min(min(self._postponed[each.id], now + tick(each.ttl_ms) / 2) for each in leases)
-        with trio.move_on_at(again):  # a dead voter never responds
+        # A dead voter never responds, so the wait ends when the next question is due.
+        next_question_at = min(
+            min(self._postponed[lease.id], now + tick(lease.ttl_ms) / 2) for lease in leases
+        )
+        with trio.move_on_at(next_question_at):
             await ballot.until(lambda: len(confirmed()) == len(disputed))
-        return [each for at, each in enumerate(leases) if left[at] <= 0] + confirmed()
+        overdue = [lease for at, lease in enumerate(leases) if left[at] <= 0]
+        return overdue + confirmed()
 
     async def _ask(self, action: SessionsAction, leases: list[Lease]) -> Ballot:
         """Return a majority's responses. The question is repeated, so that a voter that was
@@ -142,7 +151,8 @@ class Expiry:
         ballots = []
         with trio.move_on_after(CALL_TIMEOUT):
             while self._state.role is LEADER:
-                ballots.append(latest := self._renewals.send(action, (each.id for each in leases)))
+                latest = self._renewals.send(action, (lease.id for lease in leases))
+                ballots.append(latest)
                 with trio.move_on_after(POLL_INTERVAL) as waiting:
                     await latest.until(latest.has_majority)
                 for ballot in reversed(ballots):
@@ -155,10 +165,14 @@ class Expiry:
     def _until_close(self, ballot: Ballot, leases: list[Lease]) -> list[float]:
         """Return the seconds until each lease may be closed, and tell the voters the silences. A
         restarted voter may have promised the grace period, so a silence must outlast that too."""
-        responses, silences, left = ballot.responses, [], []
+        responses = ballot.responses
+        silences = []
+        left = []
         for at, lease in enumerate(leases):
             silence_ms = silence_in(responses, at, late(lease) * 1000)
-            if silence_ms or any(each.silences_ms and each.silences_ms[at] for each in responses):
+            # A silence of 0 is sent too if a voter remembers an earlier one, which it then forgets.
+            reported = [response.silences_ms for response in responses if response.silences_ms]
+            if silence_ms or any(silences_ms[at] for silences_ms in reported):
                 silences.append((lease.id, silence_ms))
             enough = max(limit(lease), lease.ttl_ms / 1000 + GRACE)
             left.append(0 if _is_overdue(ballot, at, lease) else enough - silence_ms / 1000)
@@ -171,10 +185,16 @@ class Expiry:
         """Return the seconds until each lease may end, and tell the voters the final ages."""
         ages_ms = {}
         for at, lease in enumerate(leases):
-            known = (each.final_ages_ms[at] for each in ballot.responses if each.final_ages_ms)
-            ages_ms[lease.id] = max([ballot.age_ms(at), *(ms for ms in known if ms is not None)])
+            age_ms = ballot.age_ms(at)
+            # A restarted voter reports a low age, but a final age from before remains valid.
+            for response in ballot.responses:
+                final_age_ms = response.final_ages_ms[at] if response.final_ages_ms else None
+                if final_age_ms is not None:
+                    age_ms = max(age_ms, final_age_ms)
+            ages_ms[lease.id] = age_ms
         index = self._applier.applied_index
-        self._renewals.to_voters(SessionsRequest("list", index, final_ages_ms=(*ages_ms.items(),)))
+        request = SessionsRequest("list", index, final_ages_ms=tuple(ages_ms.items()))
+        self._renewals.to_voters(request)
         return [limit(lease) - ages_ms[lease.id] / 1000 for lease in leases]
 
 

@@ -132,12 +132,14 @@ class Handovers:
         return False
 
     async def _revoke(self, holder: Claim, request: Handover) -> None:
+        """Record why the holder gives its set up, and revoke the holder's lease."""
         # A move or drain that has closed the lease has also recorded the real reason.
         if request.reason and not holder.closed:
             now_ms = int(self._core.wall_clock() * 1000)
             move = services.encode(services.Move("", holder.node, request.reason, now_ms))
             record = commands.Put(f"{SERVICES}{request.unit}".encode(), move.encode())
             place = place_of(request.unit, holder.lease).encode()
+            # If the lease has just expired, the next holder may already have written its record.
             still_holds = commands.Compare(place, "created", "=", holder.token)
             await self._write(commands.Txn((still_holds,), (record,)))
         await self._write(commands.LeaseRevoke((holder.lease,)))

@@ -86,14 +86,16 @@ class Voter:
         """Handle a request about leases. Fails with NoQuorum if the copy of them is too old."""
         if request.action != "list" and not self._is_settled:
             return Future.failed(NoQuorum(f"{self._state.name} is not up to date"))
-        now, ids = trio.current_time(), request.ids
+        now = trio.current_time()
+        ids = request.ids
         self.evidence.record(request, now)
         if request.action == "refuse":
             self.refuse({id_: self._why_lost(id_) or EXPIRED for id_ in ids})
         lost = {id_: why for id_ in ids if (why := self._why_lost(id_)) is not None}
-        response = SessionsResponse(self._voters, self._applier.applied_index, (*lost.items(),))
+        response = SessionsResponse(self._voters, self._applier.applied_index, tuple(lost.items()))
         if request.action == "renew":
-            self._renew({*ids} - lost.keys(), now + _GRACE if request.grace else now)
+            renewed_at = now + _GRACE if request.grace else now
+            self._renew({*ids} - lost.keys(), renewed_at)
         elif request.action != "list":
             response = self._with_ages(response, request, now)
         return Future.done(response)
@@ -101,15 +103,20 @@ class Voter:
     def _with_ages(
         self, response: SessionsResponse, request: SessionsRequest, now: float
     ) -> SessionsResponse:
+        """Add the ages of the leases to the response, and the evidence for the leader's next step:
+        silences to close a lease, or final ages to end it (see evidence.py)."""
         ages_ms = tuple(math.floor(self.age(id_, now) * 1000) for id_ in request.ids)
         if request.action == "refuse":
             final = tuple(self.evidence.final_age_ms(id_, now) for id_ in request.ids)
             return replace(response, ages_ms=ages_ms, final_ages_ms=final)
-        heard = (self.heard_age(id_, now) for id_ in request.ids)
+        heard_ms: list[int | None] = []
+        for id_ in request.ids:
+            age = self.heard_age(id_, now)
+            heard_ms.append(None if age == math.inf else math.floor(age * 1000))
         return replace(
             response,
             ages_ms=ages_ms,
-            heard_ms=tuple(None if age == math.inf else math.floor(age * 1000) for age in heard),
+            heard_ms=tuple(heard_ms),
             uptime_ms=int((now - self._started_at) * 1000),
             silences_ms=tuple(self.evidence.silence_ms(id_, now) for id_ in request.ids),
         )
@@ -163,7 +170,7 @@ class Voter:
         known = self._state.configurations
         later = (voters_of(members) for index, members in known if index > self._index)
         is_recent = self._has_started and self._core.raft.snapshot_voters_since <= self._index
-        return is_recent and all(each == self._voters for each in later)
+        return is_recent and all(voters == self._voters for voters in later)
 
     # ---- the copy of the leases
 
@@ -220,10 +227,14 @@ class Voter:
         return self._index >= found.applied_index
 
     def _learn(self, found: LeasesFound, now: float) -> None:
-        known, before, index = self._state.configurations, self._index, found.applied_index
+        """Replace the copy of the leases, and forget the notes about leases that are gone."""
+        before = self._index
+        index = found.applied_index
         self._index = index
         self.leases = {lease.id: lease for lease in found.leases}
-        ids = {*self.leases, *(id_ for id_ in self._renewed if id_ > index)}
+        # An id is the index of the grant, so a larger id is missing only because it is too new.
+        not_yet_applied = [id_ for id_ in self._renewed if id_ > index]
+        ids = {*self.leases, *not_yet_applied}
         self._applier.no_sessions_at = -1 if ids else index
         if ids:
             self.first_lease.set()
@@ -231,8 +242,12 @@ class Voter:
         self._refused = {id_: why for id_, why in self._refused.items() if id_ in ids}
         self._heard = {id_: time for id_, time in self._heard.items() if id_ in ids}
         self.evidence.keep_only(ids)
-        passed = [voters_of(members) for at, members in known if before < at <= index]
+
+        # After a change of voters, this node cannot know what the earlier voters have promised.
+        # A snapshot can hide such a change, even if it ends with the same voters.
+        configurations = self._state.configurations
+        passed = [voters_of(members) for at, members in configurations if before < at <= index]
         may_hide_change = self._core.raft.snapshot_voters_since > before
-        if may_hide_change or any(each != self._voters for each in passed):
+        if may_hide_change or any(voters != self._voters for voters in passed):
             self._voters = passed[-1]
             self._renew({*self.leases}, now + _GRACE)

@@ -183,7 +183,9 @@ class _Search:
         self._is_past = event is not None
         self._version = _VERSION_THEN if self._is_past else "head.event"
         self._order = "ORDER BY 1 DESC" if wanted.descending else "ORDER BY 1"
-        keys = between(wanted.key, wanted.end)[0].replace("key", "head.key")
+        # The statements join several tables and use named parameters, unlike `between`.
+        keys, _ = between(wanted.key, wanted.end)
+        keys = keys.replace("key", "head.key")
         self._keys = keys.replace("?", ":key", 1).replace("?", ":end")
         self.filters = {name: bound for name in _FILTERS if (bound := getattr(wanted, name))}
         self._arguments = {"key": wanted.key, "end": wanted.end, **self.filters}

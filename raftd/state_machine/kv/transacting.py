@@ -132,6 +132,7 @@ def decide(cursor: sqlite3.Cursor, txn: Transaction, effort: Effort) -> tuple[Fa
 
 
 def _holds(cursor: sqlite3.Cursor, condition: Condition, effort: Effort) -> bool:
+    """Return whether the condition is true for all keys of its interval. Raises CommandRefused."""
     keys, limits = between(condition.key, condition.end)
     rows = f"FROM (SELECT * FROM items WHERE {keys} LIMIT ?)"  # noqa: S608
     arguments = *limits, effort.keys + 1
@@ -143,7 +144,10 @@ def _holds(cursor: sqlite3.Cursor, condition: Condition, effort: Effort) -> bool
         (condition.operand, *arguments),
     ).fetchone()
     effort.spend(count, 0)
-    return bool(for_all) if count else not is_value and SIGNS[condition.sign](0, condition.operand)
+    if count:
+        return bool(for_all)
+    # An empty interval is like a missing key, which has no value, and whose numbers are 0.
+    return not is_value and SIGNS[condition.sign](0, condition.operand)
 
 
 def run(
@@ -160,17 +164,20 @@ def run(
         return Invalid(problem)
     effort = Effort()
     failed, steps = decide(cursor, txn, effort)
-    writes = {
-        place: _put_of(cursor, each, effort, changes) if isinstance(each, Assign) else each
-        for place, each in enumerate(steps)
-        if not isinstance(each, Select)
-    }
-    for each in steps:
-        if isinstance(each, Select):
-            compaction.check(cursor, each.revision, entry.index - 1)
+    writes: dict[int, Put | Remove] = {}
+    for place, step in enumerate(steps):
+        if isinstance(step, Assign):
+            writes[place] = _put_of(cursor, step, effort, changes)
+        elif isinstance(step, Remove):
+            writes[place] = step
+    for step in steps:
+        if isinstance(step, Select):
+            compaction.check(cursor, step.revision, entry.index - 1)
     counts = [0] * len(steps)
-    done, most = 0, max_changes(txn)
-    is_many = len(writes) > 1 or any(isinstance(each, Remove) and each.end for each in steps)
+    done = 0
+    most = max_changes(txn)
+    # Only a transaction that changes several keys can be refused after its first change.
+    is_many = len(writes) > 1 or any(isinstance(step, Remove) and step.end for step in steps)
     with undone_if_refused(cursor) if is_many else nullcontext():
         for place, write in writes.items():
             if guard is not None:

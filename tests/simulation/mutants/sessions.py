@@ -84,7 +84,7 @@ def leader_counts_direct_leases(patches):
     story=stories.explicit_keep_alive_of_a_session,
 )
 def leader_renews_direct_leases(patches):
-    patches.edit(Leases, "_confirm", "if lease.direct", "if False")
+    patches.edit(Leases, "_renew_from_state", "if lease.direct", "if False")
 
 
 @mutation("the founding lease has no grace", story=stories.restore_after_the_longest_promise)
@@ -188,7 +188,7 @@ def _after_a_start(patches, seconds):
 
 @mutation("a voter answers despite an unapplied change", story=stories.former_voter_cannot_apply)
 def voter_ignores_its_log(patches):
-    patches.edit(Voter, "_is_settled", "each == self._voters", "True")
+    patches.edit(Voter, "_is_settled", "voters == self._voters", "True")
 
 
 @mutation("responses count whichever voters they list", story=stories.former_voter_knows_the_change)
