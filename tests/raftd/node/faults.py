@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 import trio
 
 from raftd.node.peers.peers import AnyMessage
 from raftd.wire import codec
+from raftd.wire.client_messages import ForwardResponse
 from tests.raftd.node.cluster import Cluster, Host
 
 
@@ -40,3 +41,16 @@ def hold(
 
     cluster.network.handlers[host.name] = answer  # type: ignore[assignment]
     return healed
+
+
+def on_answers(cluster: Cluster, leader: Host, happens: Callable[[], Awaitable[None]]) -> None:
+    """Await `happens` before the leader sends each response to forwarded commands."""
+    handler = cluster.network.handlers[leader.name]
+
+    async def answer(data: bytes, certified: str | None) -> bytes | None:
+        reply = await handler(data, certified)
+        if reply is not None and isinstance(codec.decode(reply).message, ForwardResponse):
+            await happens()
+        return reply
+
+    cluster.network.handlers[leader.name] = answer  # type: ignore[assignment]

@@ -22,8 +22,8 @@ from raftd.state_machine.kv.outcome import Outcome
 from raftd.storage.disk import DiskFull
 from raftd.transport.transport import Unreachable
 from tests.raftd.node.cluster import Cluster, Host, running, until
+from tests.raftd.node.faults import on_answers
 from tests.raftd.node.lagging import SMALL, grow
-from tests.raftd.node.test_forwarding import on_answers
 
 pytestmark = pytest.mark.long
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
@@ -28,6 +28,7 @@ from raftd.wire.client_messages import (
     ForwardResponse,
 )
 from tests.raftd.node.cluster import Cluster, Host, running, until
+from tests.raftd.node.faults import on_answers
 
 RUN = 7
 
@@ -40,19 +41,6 @@ def count_commands(host: Host) -> int:
 
 def put(key: bytes) -> bytes:
     return encode_command(Command(key.ljust(8), 0, "n1", commands.encode(Put(key, b"1"))))
-
-
-def on_answers(cluster: Cluster, leader: Host, happens: Callable[[], Awaitable[None]]) -> None:
-    """To the leader's answers to commands, before they leave."""
-    handler = cluster.network.handlers[leader.name]
-
-    async def answer(data: bytes, certified: str | None) -> bytes | None:
-        reply = await handler(data, certified)
-        if reply is not None and isinstance(codec.decode(reply).message, ForwardResponse):
-            await happens()
-        return reply
-
-    cluster.network.handlers[leader.name] = answer  # type: ignore[assignment]
 
 
 def hold_entries(cluster: Cluster, host: Host) -> Callable[[], None]:

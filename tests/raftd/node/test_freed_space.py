@@ -12,7 +12,7 @@ from raftd.state_machine.kv import commands, queries
 from raftd.state_machine.kv.changes import trimmed
 from raftd.state_machine.kv.commands import Delete, DeletePrefix, LeaseGrant, Put, Trim, Txn
 from tests.raftd.node.cluster import Cluster, Host, running, until
-from tests.raftd.node.test_trimming import MUCH, states
+from tests.raftd.node.trimming import MUCH, states
 
 RECENT_S = 30
 WAYS = ("single", "prefix", "lease", "transaction", "overwrite")

@@ -5,7 +5,7 @@ import trio
 from raftd.raft.changes import AddMember, RemoveMember
 from raftd.raft.state import Role, Settings
 from tests.raftd.node.cluster import running, until
-from tests.raftd.node.test_undisturbed import TIMEOUTS_S, change
+from tests.raftd.node.undisturbed import TIMEOUTS_S, change
 
 
 async def test_it_does_not_elect_itself_while_it_replays_the_log(autojump_clock, tmp_path):

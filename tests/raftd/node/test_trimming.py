@@ -14,23 +14,10 @@ from raftd.api.kv.store import Store
 from raftd.node.admin import trimming
 from raftd.state_machine.kv.commands import Compare, Get, Put, Txn
 from raftd.state_machine.kv.outcome import Done
-from tests.raftd.node.cluster import Cluster, Host, running, until
+from tests.raftd.node.cluster import Host, running, until
+from tests.raftd.node.trimming import MUCH, states
 
 pytestmark = pytest.mark.long
-
-MUCH = 64 << 10
-
-
-def states(cluster: Cluster) -> set[str]:
-    """Different contents of the tables; one if all nodes have the same."""
-    found = set()
-    for host in cluster.hosts.values():
-        tables = [
-            host.store._writer.execute(f"SELECT * FROM {table}").fetchall()
-            for table in ("events", "items", "deletions", "trimmed")
-        ]
-        found.add(repr(tables))
-    return found
 
 
 def kept(host: Host) -> int:

@@ -9,20 +9,12 @@ import trio
 from raftd.raft.changes import AddMember, RemoveMember
 from raftd.raft.state import Role
 from tests.raftd.node.cluster import running, until
-
-TIMEOUTS_S = 8
-"""Long enough for at least four election timeouts."""
+from tests.raftd.node.undisturbed import TIMEOUTS_S, change
 
 
 def leadership(*hosts):
     """Return whom these hosts follow, and in which terms."""
     return {(each.node.core.state.leader, each.node.core.state.current_term) for each in hosts}
-
-
-async def change(leader, what):
-    report = await leader.node.change_members(what, dry_run=False, force=False, timeout=10)
-    assert report.index is not None
-    return report.index
 
 
 @pytest.fixture

@@ -1,16 +1,7 @@
 """Followers learn of a commit without a heartbeat, and a busy leader sends nothing more for it."""
 
 from raftd.raft.messages import AppendEntriesRequest
-from raftd.raft.state import Settings
-from tests.raftd.raft.lone import THREE
-from tests.raftd.raft.network import Network
-
-
-def quiet(members=THREE):
-    network = Network(members, settings=Settings())
-    network.elect("n1")
-    network.heartbeat("n1")
-    return network
+from tests.raftd.raft.idle import quiet
 
 
 def commits(network):

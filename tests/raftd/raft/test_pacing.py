@@ -4,8 +4,8 @@ import pytest
 
 from raftd.raft import pacing
 from raftd.raft.messages import AppendEntriesRequest
+from tests.raftd.raft.idle import quiet
 from tests.raftd.raft.lone import FIVE, THREE
-from tests.raftd.raft.test_commit_notice import quiet
 
 
 def busy(members=THREE):

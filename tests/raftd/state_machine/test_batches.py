@@ -18,8 +18,8 @@ from raftd.state_machine.replay import apply_entries
 from raftd.state_machine.sqlite import SqliteState
 from raftd.state_machine.state_machine import ID_BYTES, Command, encode_command
 from raftd.wire import record
-from tests.raftd.state_machine.test_pace import log, summary
-from tests.raftd.state_machine.test_trouble import limited
+from tests.raftd.state_machine.entries import log, summary
+from tests.raftd.state_machine.limits import limited
 
 GET = kv.encode(kv.Get(b"k"))
 

@@ -14,7 +14,7 @@ from raftd.state_machine import sqlite
 from raftd.state_machine.kv.commands import Range
 from raftd.state_machine.sqlite import SqliteState
 from raftd.state_machine.state_machine import StateLost
-from tests.raftd.state_machine.test_files import fill, items, numbered
+from tests.raftd.state_machine.numbered_keys import fill, items, numbered
 
 
 class Syncs:

@@ -17,26 +17,12 @@ import pytest
 from raftd.state_machine import database, features, formats
 from raftd.state_machine.kv import commands, queries
 from raftd.state_machine.kv.commands import Get, Put, Range
-from raftd.state_machine.kv.queries import Item
 from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.state_machine.sqlite import SqliteState
 from raftd.state_machine.state_machine import Committed, StateLost
+from tests.raftd.state_machine.numbered_keys import fill, items, numbered
 
 Maker = Callable[[Path], object]
-
-
-def fill(store: SqliteState, count: int, size: int = 100) -> None:
-    first = store.last_applied + 1
-    store.apply(
-        [
-            Committed(i, 2, 0, commands.encode(Put(b"key%06d" % i, b"x" * size)))
-            for i in range(first, first + count)
-        ]
-    )
-
-
-def items(store: SqliteState, query: queries.Query) -> tuple[Item, ...]:
-    return queries.decode_items(store.read(commands.encode(query))).items
 
 
 def contents(path: Path) -> tuple[int, list[tuple[bytes, int]]]:
@@ -46,10 +32,6 @@ def contents(path: Path) -> tuple[int, list[tuple[bytes, int]]]:
         found = connection.execute("SELECT key, event >> 16 FROM items ORDER BY key").fetchall()
     connection.close()
     return index, found
-
-
-def numbered(first: int, last: int) -> list[tuple[bytes, int]]:
-    return [(b"key%06d" % i, i) for i in range(first, last + 1)]
 
 
 @pytest.fixture

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import os
 import resource
 import shutil
 import sqlite3
 import tempfile
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -19,20 +17,11 @@ from raftd.state_machine.kv import commands
 from raftd.state_machine.kv.commands import Get, Put, Range
 from raftd.state_machine.sqlite import SqliteState
 from raftd.state_machine.state_machine import Committed
-from tests.raftd.state_machine.test_files import fill, items
+from tests.raftd.state_machine.limits import limited
+from tests.raftd.state_machine.numbered_keys import fill, items
 from tests.support.scarce_files import none_left
 
 NOBODY = 65534
-
-
-@contextlib.contextmanager
-def limited(kind: int, value: int) -> Iterator[None]:
-    soft, hard = resource.getrlimit(kind)
-    resource.setrlimit(kind, (value, hard))
-    try:
-        yield
-    finally:
-        resource.setrlimit(kind, (soft, hard))
 
 
 def put_much(store: SqliteState) -> None:

@@ -6,26 +6,13 @@ import trio
 from raftd.transport import acceptor, anonymous
 from raftd.transport.anonymous import Unreachable, WrongCertificate, call
 from raftd.transport.trust import Trust, fingerprint
+from tests.raftd.transport.handlers import welcome
 from tests.raftd.transport.keys import client_context, key_of, listing
-from tests.raftd.transport.test_hostile import connect, until_closed
+from tests.raftd.transport.raw_client import connect, until_closed
 from tests.raftd.transport.wire import REQ_HELLO, frame, member, pair, port_of, until
 from tests.support.certificates import needs_openssl
 
 pytestmark = [pytest.mark.system, needs_openssl]
-
-
-def welcome(node):
-    heard = []
-
-    async def handler(request, ip):
-        heard.append((request, ip))
-        if request == b"wait":
-            await trio.sleep_forever()
-        assert request != b"fail"
-        return request * 100
-
-    node.serve_anonymous(handler)
-    return heard
 
 
 async def ask_a(node, request):

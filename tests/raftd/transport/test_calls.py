@@ -11,23 +11,14 @@ import pytest
 import trio
 import trio.testing
 
-from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Scheduler
 from raftd.transport import transport as calling_end
 from raftd.transport.contexts import Context
 from raftd.transport.transport import AddressInUse, CannotListen, Transport, Unreachable
+from tests.raftd.transport.handlers import echo, unanswered
 from tests.raftd.transport.wire import MAX_BYTES, caller, eventually, port_of, transport, until
 
 pytestmark = pytest.mark.system
-
-
-async def echo(request: bytes) -> bytes:
-    return b"answer to " + request
-
-
-def unanswered(request: bytes, certified: str | None) -> Future[bytes | None]:
-    del request, certified
-    return Future.done(None)
 
 
 async def test_a_call_returns_its_answer() -> None:

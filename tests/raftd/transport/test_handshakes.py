@@ -13,19 +13,20 @@ import trio
 from raftd.transport import acceptor, server, streams
 from raftd.transport.link import Link
 from tests.raftd.transport.keys import client_context, key_of
-from tests.raftd.transport.test_hostile import HOSTILE, connect, echo, receive_exactly, until_closed
+from tests.raftd.transport.raw_client import (
+    HOSTILE,
+    as_member,
+    connect,
+    echo,
+    receive_exactly,
+    until_closed,
+)
 from tests.raftd.transport.wire import REQ_HELLO, eventually, frame, pair, port_of, transport, until
 from tests.support.certificates import needs_openssl
 
 pytestmark = [pytest.mark.system, needs_openssl]
 
 HALF_A_HELLO = b"\x16\x03\x01\x02\x00\x01\x00"
-
-
-async def as_member(node):
-    return trio.SSLStream(
-        await connect(port_of(node)), client_context(key_of("b")), https_compatible=True
-    )
 
 
 async def test_a_caller_that_does_not_finish_the_handshake_is_disconnected(monkeypatch, caplog):

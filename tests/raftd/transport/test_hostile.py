@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 
@@ -11,8 +10,8 @@ import trio
 
 from raftd.transport import server as answering
 from raftd.transport.transport import Transport, Unreachable
+from tests.raftd.transport.raw_client import HOSTILE, connect, echo, receive_exactly, until_closed
 from tests.raftd.transport.wire import (
-    MAX_BYTES,
     REQ_HELLO,
     caller,
     eventually,
@@ -22,10 +21,6 @@ from tests.raftd.transport.wire import (
 )
 
 pytestmark = pytest.mark.system
-
-
-async def echo(request: bytes) -> bytes:
-    return request
 
 
 @asynccontextmanager
@@ -41,51 +36,11 @@ async def served(connections: int = 64) -> AsyncIterator[tuple[Transport, Transp
             assert await eventually(lambda: another.call("a", b"new", 5)) == b"new"
 
 
-async def connect(port: int) -> trio.SocketStream:
-    return await trio.open_tcp_stream("127.0.0.1", port)
-
-
-async def receive_exactly(stream: trio.SocketStream, count: int) -> bytes:
-    data = b""
-    while len(data) < count:
-        more = await stream.receive_some(count - len(data))
-        assert more, "closed"
-        data += more
-    return data
-
-
-async def until_closed(stream: trio.SocketStream) -> None:
-    try:
-        while await stream.receive_some(65536):
-            pass
-    except trio.BrokenResourceError:
-        pass
-
-
 async def test_the_wire_protocol_is_the_one_these_tests_speak() -> None:
     async with served() as (_, _, port), await connect(port) as stream:
         await stream.send_all(REQ_HELLO + frame(b"hello", 7))
         assert await receive_exactly(stream, 8) == b"\0SP\0\0\x31\0\0"
         assert await receive_exactly(stream, 8 + 4 + 5) == frame(b"hello", 7)
-
-
-HOSTILE = {
-    "nothing": b"",
-    "http": b"GET / HTTP/1.1\r\nHost: x\r\n\r\n",
-    "zeros": bytes(10_000),
-    "half a hello": REQ_HELLO[:5],
-    "another protocol": b"\0SP\0\0\x20\0\0",
-    "another version": b"\0SP\1\0\x30\0\0",
-    "no request id": REQ_HELLO + b"\0\0\0\0\0\0\0\3abc",
-    "empty message": REQ_HELLO + bytes(8),
-    "endless routing": REQ_HELLO + (4000).to_bytes(8, "big") + b"\0\0\0\1" * 1000,
-    "too large": REQ_HELLO + (MAX_BYTES + 100).to_bytes(8, "big") + b"x" * 1000,
-    "far too large": REQ_HELLO + b"\xff" * 8 + b"x" * 1000,
-    "announced, not sent": REQ_HELLO + (MAX_BYTES).to_bytes(8, "big") + b"x",
-    "half a request": REQ_HELLO + frame(b"x" * 100)[:50],
-    "empty request": REQ_HELLO + frame(b""),
-    "random": REQ_HELLO + random.Random(1).randbytes(5000),
-}
 
 
 @pytest.mark.parametrize("data", HOSTILE.values(), ids=HOSTILE)

@@ -10,9 +10,8 @@ from raftd.transport import anonymous, hosts, listening, peer
 from raftd.transport import transport as calling_end
 from raftd.transport.transport import AddressInUse, CannotListen, Unreachable
 from raftd.transport.trust import fingerprint
+from tests.raftd.transport.handlers import echo, welcome
 from tests.raftd.transport.keys import key_of, listing
-from tests.raftd.transport.test_anonymous import welcome
-from tests.raftd.transport.test_calls import echo
 from tests.raftd.transport.wire import (
     caller,
     eventually,

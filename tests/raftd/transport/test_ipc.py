@@ -13,7 +13,7 @@ import trio
 
 from raftd.scheduler.scheduler import Scheduler
 from raftd.transport.transport import AddressInUse, CannotListen, Transport
-from tests.raftd.transport.test_calls import echo, unanswered
+from tests.raftd.transport.handlers import echo, unanswered
 from tests.raftd.transport.wire import caller, eventually, transport, trouble
 
 pytestmark = pytest.mark.system

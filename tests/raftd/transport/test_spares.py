@@ -12,8 +12,8 @@ from raftd.transport.server import MAX_CONNECTIONS
 from raftd.transport.transport import Unreachable
 from raftd.transport.trust import Trust, VerifiedPeer
 from tests.raftd.transport import wire
+from tests.raftd.transport.handlers import echo
 from tests.raftd.transport.keys import key_of, listing
-from tests.raftd.transport.test_calls import echo
 from tests.raftd.transport.wire import caller, eventually, member, pair, port_of, proxy, until
 from tests.support.certificates import needs_openssl
 

@@ -10,8 +10,7 @@ from raftd.transport.tls import NOT_LISTED, check_certificate
 from raftd.transport.transport import Unreachable
 from raftd.transport.trust import OwnKey, Trust, VerifiedPeer
 from tests.raftd.transport.keys import key_of, listing
-from tests.raftd.transport.test_handshakes import as_member
-from tests.raftd.transport.test_hostile import receive_exactly, until_closed
+from tests.raftd.transport.raw_client import as_member, receive_exactly, until_closed
 from tests.raftd.transport.wire import REQ_HELLO, eventually, frame, member, pair, trouble, until
 from tests.support.certificates import make, needs_openssl, of
 

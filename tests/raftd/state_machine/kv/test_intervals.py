@@ -14,7 +14,6 @@ from raftd.state_machine.kv.commands import (
     Assign,
     Compact,
     Condition,
-    Decided,
     Get,
     LeaseGrant,
     OnBehalf,
@@ -26,37 +25,20 @@ from raftd.state_machine.kv.commands import (
     encode,
 )
 from raftd.state_machine.kv.describe import describe
-from raftd.state_machine.kv.queries import Following, Scope, decode_answer
+from raftd.state_machine.kv.queries import Following, Scope
 from raftd.state_machine.sqlite import SqliteState
 from tests.raftd.state_machine.kv.interval_model import Model, Requests, as_modelled, contains
+from tests.raftd.state_machine.kv.intervals import ALL, ask, change, do
 from tests.raftd.state_machine.kv.store import run
 
 KEYS = (b"a", b"a\0", b"ab", b"b", b"raftd", b"raftd0", b"z", b"\xff")
 BOUNDS = (b"\0", b"\0", b"raftd/", b"raftd/x", b"raftd/y", b"\xff\xff")
-ALL = b"\0", b"\0"
 
 
 @pytest.fixture
 def store(tmp_path):
     with closing(SqliteState(tmp_path, durable=False)) as state:
         yield state
-
-
-def ask(store, query):
-    answer = decode_answer(store.read(encode(query)))
-    return getattr(answer, "code", answer)
-
-
-def change(store, command):
-    (result,) = run(store, OnBehalf(command, 998, "client"))
-    if not isinstance(result, Decided):
-        return getattr(result, "code", None)
-    reads = transacting.reads(command, result)
-    return transacting.outcome(command, result, ask(store, reads).found if reads else ())
-
-
-def do(store, *steps):
-    return change(store, Transaction((), steps))
 
 
 @pytest.mark.long

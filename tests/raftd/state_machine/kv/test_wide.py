@@ -1,5 +1,7 @@
 """A deletion of as many keys as a revision can number."""
 
+from contextlib import closing
+
 import pytest
 
 from raftd.errors import Code
@@ -15,13 +17,20 @@ from raftd.state_machine.kv.commands import (
 )
 from raftd.state_machine.kv.locks import key_of
 from raftd.state_machine.kv.queries import Following
+from raftd.state_machine.sqlite import SqliteState
 from raftd.state_machine.state_machine import Committed
+from tests.raftd.state_machine.kv.intervals import ALL, ask, change, do
 from tests.raftd.state_machine.kv.store import run
-from tests.raftd.state_machine.kv.test_intervals import ALL, ask, change, do, store  # noqa: F401
+
+
+@pytest.fixture
+def store(tmp_path):
+    with closing(SqliteState(tmp_path, durable=False)) as state:
+        yield state
 
 
 @pytest.mark.long
-def test_it_is_all_or_nothing_and_guarded_up_to_its_last_key(store):  # noqa: F811
+def test_it_is_all_or_nothing_and_guarded_up_to_its_last_key(store):
     def wide(*steps):
         return change(store, WideTransaction((), steps))
 
