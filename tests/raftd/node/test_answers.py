@@ -168,7 +168,7 @@ async def test_a_transaction_that_has_changed_nothing_can_be_tried_again(
             await read
 
 
-async def test_a_transaction_waits_for_a_busy_node_until_its_time_is_over(
+async def test_a_transaction_waits_for_a_busy_node_until_its_timeout(
     autojump_clock: MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running(tmp_path) as cluster:
@@ -205,7 +205,7 @@ async def test_a_transaction_does_not_read_from_a_state_before_it(
 # ---- how much is kept
 
 
-async def test_little_is_kept_for_a_node_that_applies_nothing(
+async def test_only_the_last_result_is_kept_for_a_follower_that_applies_nothing(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with running(tmp_path) as cluster:
@@ -217,7 +217,7 @@ async def test_little_is_kept_for_a_node_that_applies_nothing(
         assert len(leader.store.answers(host.name)) == 1
 
 
-async def test_a_leader_that_applies_nothing_accepts_only_so_many_bytes(
+async def test_a_leader_that_applies_nothing_rejects_writes_beyond_its_byte_limit(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """Its writes are committed, so the others have to keep their results."""

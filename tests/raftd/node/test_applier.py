@@ -81,7 +81,7 @@ async def test_nothing_is_applied_until_an_expected_snapshot_is_there(in_place: 
         assert machine.applied == [6, 7]
 
 
-async def test_who_waits_for_its_turn_to_apply_notices_that_a_snapshot_comes() -> None:
+async def test_a_task_that_waits_for_the_lock_applies_nothing_once_a_snapshot_is_expected() -> None:
     async with applying(in_place=False) as (applier, machine):
         async with applier._core.machine_lock:
             applier.advance(5)
@@ -92,7 +92,7 @@ async def test_who_waits_for_its_turn_to_apply_notices_that_a_snapshot_comes() -
 
 
 @pytest.mark.parametrize(("applied", "told"), [(4, 1), (5, 0)])
-async def test_others_are_told_if_a_snapshot_replaces_what_was_not_applied(
+async def test_listeners_are_told_if_a_snapshot_skips_unapplied_entries(
     applied: int, told: int
 ) -> None:
     """They would wait for its results for ever. pitfall 88"""
@@ -117,7 +117,7 @@ async def test_nothing_is_applied_that_a_snapshot_has_overtaken() -> None:
         assert machine.applied == []
 
 
-async def test_a_read_that_waits_for_the_state_says_so(
+async def test_a_read_that_times_out_on_unapplied_entries_reports_both_indexes(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """After a start there may be much to apply; the leader is not to blame."""
@@ -134,7 +134,7 @@ async def test_a_read_that_waits_for_the_state_says_so(
 
 
 @pytest.mark.long
-async def test_the_log_is_gone_that_is_to_be_applied(
+async def test_a_node_catches_up_if_a_snapshot_replaces_the_log_that_it_is_reading(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """A snapshot takes its place while a slow disk is asked for it."""

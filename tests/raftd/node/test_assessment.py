@@ -48,7 +48,7 @@ def led(voters: int = 3, dead: tuple[str, ...] = (), learners: tuple[str, ...] =
         (1, (), SetAddress("n1", "tcp://x.test:1"), (0, 0)),
     ],
 )
-def test_what_may_fail_before_and_after(
+def test_the_report_has_the_tolerated_failures_before_and_after_the_change(
     voters: int, dead: tuple[str, ...], change: Change, may_fail: tuple[int, int]
 ) -> None:
     network = led(voters, dead)
@@ -68,7 +68,9 @@ def test_what_may_fail_before_and_after(
         (2, (), SetAddress("n2", "tcp://x.test:1")),
     ],
 )
-def test_what_would_lose_the_quorum(voters: int, dead: tuple[str, ...], change: Change) -> None:
+def test_a_change_that_would_lose_the_quorum_is_refused_but_can_be_forced(
+    voters: int, dead: tuple[str, ...], change: Change
+) -> None:
     """An operator may insist: a host may be about to come back."""
     network = led(voters, dead)
     report = assess(network["n1"].state, network.now, change)
@@ -77,7 +79,7 @@ def test_what_would_lose_the_quorum(voters: int, dead: tuple[str, ...], change: 
     assert report.forcible
 
 
-def test_what_is_under_way_cannot_be_forced() -> None:
+def test_a_change_during_another_change_cannot_be_forced() -> None:
     network = led()
     network.partition(["n1"], ["n2", "n3"])
     network.change("n1", RemoveMember("n3"))
@@ -96,7 +98,7 @@ def test_a_unix_socket_among_tcp_addresses_cannot_be_forced(change: Change) -> N
     assert not report.forcible
 
 
-def test_warnings() -> None:
+def test_the_report_warns_of_even_numbers_silent_members_and_new_addresses() -> None:
     network = led(dead=("n3",), learners=("n4",))
     state = network["n1"].state
     assert assess(state, network.now, PromoteMember("n4")).warnings == (
@@ -126,7 +128,7 @@ def test_a_dry_run_changes_nothing() -> None:
 @pytest.mark.parametrize(
     "change", [PromoteMember("n2"), DemoteMember("n4"), SetAddress("n2", "tcp://n2.test:1")]
 )
-def test_what_is_so_already(change: Change) -> None:
+def test_a_change_without_an_effect_is_reported_as_already_done(change: Change) -> None:
     network = led(learners=("n4",))
     state = network["n1"].state
     assert assess(state, network.now, change).already

@@ -74,7 +74,7 @@ def spoil(host: Host) -> None:
     host.store._writer.execute("DELETE FROM items WHERE key = ?", (b"k3",))
 
 
-async def test_all_have_the_same_hash(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_all_nodes_compute_the_same_hash(autojump_clock: MockClock, tmp_path: Path) -> None:
     """pitfall 27, 90"""
     async with three(tmp_path) as (cluster, leader, *_):
         values = {(context(host).hash, context(host).check_hash) for host in cluster.hosts.values()}
@@ -117,9 +117,7 @@ async def test_a_hash_goes_on_after_a_restart(autojump_clock: MockClock, tmp_pat
         assert before not in after
 
 
-async def test_a_node_with_another_state_stops_serving(
-    autojump_clock: MockClock, tmp_path: Path
-) -> None:
+async def test_a_diverged_node_stops_serving(autojump_clock: MockClock, tmp_path: Path) -> None:
     """pitfall 91"""
     async with three(tmp_path) as (cluster, leader, bad, good):
         spoil(bad)
@@ -142,7 +140,7 @@ async def test_a_node_with_another_state_stops_serving(
         await until(lambda: cluster[bad.name].node.core.health.wrong_state is not None)
 
 
-async def test_a_node_is_given_a_new_state(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_a_diverged_node_can_be_reseeded(autojump_clock: MockClock, tmp_path: Path) -> None:
     """pitfall 91"""
     async with three(tmp_path) as (cluster, leader, bad, _):
         spoil(bad)
@@ -190,7 +188,7 @@ async def test_a_new_state_takes_the_place_of_a_snapshot_that_is_as_new(
         assert await bad.get("k3", timeout=30) == "v"
 
 
-async def test_an_own_snapshot_that_stays_is_not_taken_for_the_leaders(
+async def test_a_reseed_is_refused_unless_the_leaders_snapshot_is_newer_than_the_local_one(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """A leader of an older version gives what it has."""
@@ -208,7 +206,7 @@ async def test_an_own_snapshot_that_stays_is_not_taken_for_the_leaders(
         assert await bad.get("k3") == "v"
 
 
-async def test_a_state_that_is_none_is_not_taken_over(
+async def test_a_reseed_refuses_an_invalid_snapshot(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with three(tmp_path) as (_, leader, host, _):
@@ -229,7 +227,9 @@ async def test_a_state_that_is_none_is_not_taken_over(
         assert not list((host.directory / "snapshots").iterdir())
 
 
-async def test_no_piece_behind_the_end(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_a_fetch_beyond_the_end_of_the_snapshot_is_refused(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     async with three(tmp_path) as (_, leader, *_others):
         handle = leader.node.reseeding.handle_fetch
         first = await handle(FetchRequest("", 0, 100))
@@ -241,9 +241,7 @@ async def test_no_piece_behind_the_end(autojump_clock: MockClock, tmp_path: Path
         assert len(rest.data) == 3
 
 
-async def test_a_leader_with_another_state_gives_up(
-    autojump_clock: MockClock, tmp_path: Path
-) -> None:
+async def test_a_diverged_leader_steps_down(autojump_clock: MockClock, tmp_path: Path) -> None:
     """The majority decides, not the leader."""
     async with three(tmp_path) as (cluster, bad, *others):
         spoil(bad)
@@ -260,7 +258,7 @@ async def test_a_leader_with_another_state_gives_up(
         await checked(cluster)
 
 
-async def test_two_of_two_differ_and_nobody_is_stopped(
+async def test_two_voters_that_differ_both_keep_serving(
     autojump_clock: MockClock, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Without a majority for one state nobody knows which is right: people have to look."""
@@ -308,7 +306,7 @@ async def test_a_feature_waits_for_the_last_old_member(
             assert host.disk._document.format == 5
 
 
-async def test_the_directory_says_so_before_the_entry_is_there(
+async def test_the_directory_format_is_raised_before_a_new_kind_of_entry_is_saved(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """An older raftd must refuse a directory with an entry that it does not know."""
@@ -362,7 +360,7 @@ async def tables_compared(cluster: Cluster) -> int:
     return found().pop()
 
 
-async def test_a_key_that_no_command_has_touched_is_missed_within_a_day(
+async def test_a_lost_key_that_no_command_touches_is_detected_within_a_day(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """pitfall 91: a write that the disk has lost changes no command and no result."""
@@ -384,7 +382,7 @@ async def test_a_key_that_no_command_has_touched_is_missed_within_a_day(
         assert await cluster[bad.name].get("k3") == "v"
 
 
-async def test_a_node_that_was_away_is_told_when_it_is_back(
+async def test_a_diverged_node_that_missed_the_check_finds_out_after_its_restart(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with three(tmp_path) as (cluster, leader, bad, _):

@@ -80,7 +80,7 @@ async def test_a_stalled_disk_costs_leadership(autojump_clock: MockClock, tmp_pa
         assert await leader.get("c") == "3"
 
 
-async def test_what_the_watchdog_asks_saves_that_do_not_end_and_an_algorithm_nobody_calls(
+async def test_a_hanging_save_or_a_stuck_loop_counts_as_no_progress_for_the_watchdog(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """A node that stands still is not fed; one that waits for space, or has nothing to do, is."""
@@ -100,7 +100,7 @@ async def test_what_the_watchdog_asks_saves_that_do_not_end_and_an_algorithm_nob
         assert not leader.node.makes_progress
 
 
-async def test_a_save_that_fails_ends_the_node(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_a_node_exits_if_a_save_fails(autojump_clock: MockClock, tmp_path: Path) -> None:
     """pitfall 36, 65: never acknowledged, never tried again."""
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
@@ -121,7 +121,7 @@ async def test_a_save_that_fails_ends_the_node(autojump_clock: MockClock, tmp_pa
         await leader.put("b", "2")
 
 
-async def test_a_log_that_cannot_be_read_ends_the_leader_and_harms_no_follower(
+async def test_a_leader_exits_if_its_log_cannot_be_read_and_harms_no_follower(
     autojump_clock: MockClock,
     tmp_path: Path,
 ) -> None:
@@ -184,7 +184,7 @@ async def test_a_state_that_somebody_has_locked_is_waited_for(
         assert await leader.get("b") == "2"
 
 
-def test_a_state_is_replaced_when_no_file_is_left(tmp_path: Path) -> None:
+def test_a_state_is_replaced_although_file_descriptors_run_out(tmp_path: Path) -> None:
     with closing(SqliteState(tmp_path / "state")) as store:
         store.apply([Committed(1, 1, 0, None)])
         store.snapshot(tmp_path / "snapshot")
@@ -219,7 +219,7 @@ async def test_a_received_snapshot_without_space_for_the_state_is_waited_for(
         assert await cluster["n3"].get("k299") == "v" * 500
 
 
-async def test_a_received_snapshot_that_cannot_be_copied_ends_the_node(
+async def test_a_node_exits_if_a_received_snapshot_cannot_be_copied(
     autojump_clock: MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with without_n3(tmp_path) as cluster:
@@ -237,7 +237,7 @@ async def test_a_received_snapshot_that_cannot_be_copied_ends_the_node(
         assert cluster["n3"].error.subgroup(StorageFailed) is not None
 
 
-async def test_a_disk_that_fails_under_a_snapshot_ends_the_node(
+async def test_a_node_exits_if_its_disk_fails_during_a_snapshot(
     autojump_clock: MockClock, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Who asked for the snapshot is told why."""

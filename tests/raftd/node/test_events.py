@@ -35,7 +35,7 @@ async def test_partition_is_named_only_with_the_records_of_both_sides(tmp_path, 
         assert one.node.recorder.unplanned_elections(1) == 0
 
 
-async def test_crashed_followers_are_no_partition(tmp_path, autojump_clock):
+async def test_crashed_followers_are_not_reported_as_a_partition(tmp_path, autojump_clock):
     async with running(tmp_path) as cluster:
         old, followers = await cluster.leader(), await cluster.followers()
         for host in followers:
@@ -52,7 +52,7 @@ async def test_crashed_followers_are_no_partition(tmp_path, autojump_clock):
         assert change.no_writes_ms >= 20_000
 
 
-async def test_pause_is_no_partition(tmp_path, autojump_clock):
+async def test_a_pause_is_not_reported_as_a_partition(tmp_path, autojump_clock):
     async with running(tmp_path) as cluster:
         old = await cluster.leader()
         old.node.recorder.started("")
@@ -66,7 +66,7 @@ async def test_pause_is_no_partition(tmp_path, autojump_clock):
 
 
 @pytest.mark.parametrize("code", ["transfer", "drained", "priority"])
-async def test_planned_changes(tmp_path, code, autojump_clock):
+async def test_planned_leader_changes_are_recorded_with_their_cause(tmp_path, code, autojump_clock):
     async with running(tmp_path) as cluster:
         old, (one, _) = await cluster.leader(), await cluster.followers()
         if code == "transfer":

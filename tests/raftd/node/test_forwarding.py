@@ -78,7 +78,7 @@ async def test_a_write_whose_answer_is_lost_is_done_once_and_answered(
         assert count_commands(leader) == 2
 
 
-async def test_a_write_is_done_once_although_its_leader_vanishes_before_the_answer(
+async def test_a_write_is_applied_once_although_its_leader_vanishes_before_responding(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """It is committed, and the follower finds it in what it applies later. pitfall 86"""
@@ -135,7 +135,7 @@ async def test_writes_keep_their_order_when_the_leader_changes(
             assert await host.get("a") == "19"
 
 
-async def test_the_outcome_is_unknown_if_the_clients_time_ends_before_the_commit(
+async def test_the_outcome_is_unknown_if_the_call_times_out_before_the_commit(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with running(tmp_path) as cluster:

@@ -40,7 +40,7 @@ def test_a_lease_is_overdue_only_after_its_ttl_and_all_margins() -> None:
     assert first_overdue(times, 101.0) == (112.0, [SHORT])
 
 
-def test_after_a_standstill_every_short_lease_gets_its_full_time_again() -> None:
+def test_after_a_freeze_every_short_lease_gets_its_full_ttl_again() -> None:
     """Keep-alives may wait in the sockets."""
     times = counting(SHORT, LONG)
     assert first_overdue(times, 105.0) == (117.0, [SHORT])
@@ -66,7 +66,7 @@ def test_a_closed_lease_is_not_kept_alive() -> None:
     assert now == 112.0
 
 
-def test_a_lease_is_ended_once_and_is_not_alive_meanwhile() -> None:
+def test_an_expiry_is_proposed_once_and_the_lease_is_not_alive_meanwhile() -> None:
     times = counting(SHORT)
     assert times.is_alive(1)
     now, leases = first_overdue(times, 101.0)
@@ -96,7 +96,7 @@ def test_ages_are_written_often_early_in_a_term_and_later_once_a_minute() -> Non
     assert written[-1] - written[-2] == 60
 
 
-def test_a_long_lease_that_is_kept_alive_before_the_first_look_is_new() -> None:
+def test_a_keep_alive_before_the_first_check_resets_the_age_of_a_long_lease() -> None:
     """The state may still have its old age at that look."""
     times = LeaseTimes(3, 100.0)
     times.renew([2], 100.0)
@@ -107,12 +107,12 @@ def test_a_long_lease_that_is_kept_alive_before_the_first_look_is_new() -> None:
 BRIEF = Lease(3, 3, 1500, 0, "", "n1", 0)
 
 
-def test_a_standstill_shorter_than_two_seconds_does_not_end_a_lease_of_less() -> None:
+def test_a_freeze_under_two_seconds_does_not_expire_an_even_shorter_lease() -> None:
     times = counting(BRIEF)
     assert not times.overdue(101.9), "its keep-alives wait in the sockets"
 
 
-def test_leases_end_although_every_look_is_late() -> None:
+def test_leases_expire_although_every_check_is_late() -> None:
     times = counting(BRIEF, SHORT)
     ends = {each.id: 0.0 for each in (BRIEF, SHORT)}
     for look in range(1, 50):
@@ -121,7 +121,7 @@ def test_leases_end_although_every_look_is_late() -> None:
     assert ends == {BRIEF.id: 4.5, SHORT.id: 11.25}
 
 
-def test_one_short_lease_does_not_have_thousands_read_more_often() -> None:
+def test_one_short_lease_does_not_cause_frequent_reads_of_thousands_of_leases() -> None:
     assert counting(BRIEF, SHORT).may_learn(100.1)
     times = counting(BRIEF, *(msgspec.structs.replace(SHORT, id=id_) for id_ in range(10, 3000)))
     assert not times.may_learn(100.9)

@@ -61,7 +61,7 @@ async def change_leader(cluster: Cluster) -> Host:
     return await cluster.leader()
 
 
-async def test_a_lease_ends_in_time_if_nobody_keeps_it_alive(
+async def test_a_lease_expires_in_time_if_nobody_keeps_it_alive(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with running(tmp_path, raft=CALM) as cluster:
@@ -97,7 +97,7 @@ async def test_many_leases_expire_in_batches(
         assert left == [6, 4, 2, 0]
 
 
-async def test_a_closed_lease_ends_although_its_holder_goes_on(
+async def test_a_closed_lease_expires_despite_keep_alives(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with running(tmp_path, raft=CALM) as cluster:
@@ -116,7 +116,7 @@ async def test_a_closed_lease_ends_although_its_holder_goes_on(
         assert await keep_alive(leader, lease) == KeepAliveResponse((lease,), ())
 
 
-async def test_a_leader_that_is_cut_off_answers_nothing(
+async def test_a_partitioned_leader_confirms_no_keep_alive(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """Others may have elected a new one. That everybody answered a moment ago proves nothing."""
@@ -135,7 +135,7 @@ async def test_a_leader_that_is_cut_off_answers_nothing(
             await keep_alive(old, later, 0.5)
 
 
-async def test_a_leader_that_has_not_applied_the_grant_yet_does_not_take_the_lease_for_gone(
+async def test_a_leader_that_has_not_applied_the_grant_does_not_report_the_lease_as_gone(
     autojump_clock: MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The holder's node may be faster."""
@@ -155,7 +155,7 @@ async def test_a_leader_that_has_not_applied_the_grant_yet_does_not_take_the_lea
         assert answers == [ALIVE]
 
 
-async def test_a_new_leader_answers_nothing_before_its_first_entry_is_committed(
+async def test_a_new_leader_confirms_no_keep_alive_before_its_first_entry_is_committed(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """The end of the lease may be in the log of another one, which wins the next election."""
@@ -174,7 +174,7 @@ async def test_a_new_leader_answers_nothing_before_its_first_entry_is_committed(
         assert await keep_alive(await cluster.leader(), lease, 5) == ALIVE
 
 
-async def test_a_leader_does_not_go_on_from_the_times_of_an_earlier_term(
+async def test_a_reelected_leader_grants_the_full_ttl_again(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with running(tmp_path, raft=CALM) as cluster:
@@ -192,7 +192,7 @@ async def test_a_leader_does_not_go_on_from_the_times_of_an_earlier_term(
         assert lease not in await leases(first)
 
 
-async def test_a_keep_alive_that_comes_after_the_end_was_proposed_is_too_late(
+async def test_a_keep_alive_after_the_expiry_was_proposed_is_too_late(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with running(tmp_path, raft=CALM) as cluster:
@@ -227,7 +227,7 @@ async def test_the_next_leader_knows_that_a_long_lease_was_kept_alive(
         assert not await leases(leader)
 
 
-async def test_without_leases_a_look_reads_nothing(
+async def test_without_leases_the_periodic_check_reads_nothing(
     autojump_clock: MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running(tmp_path, 1) as cluster:

@@ -13,7 +13,9 @@ from raftd.raft.state import Settings
 from tests.raftd.node.cluster import running
 
 
-async def test_entries_decoded(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_entries_are_shown_with_their_kind_author_and_description(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     async with running(tmp_path, 1) as cluster:
         host = await cluster.leader()
         await host.put("a", "1")

@@ -35,7 +35,7 @@ def _told(caplog: pytest.LogCaptureFixture, text: str) -> list[str]:
     return [record.raftd.event for record in caplog.records if text in record.getMessage()]  # type: ignore[attr-defined]
 
 
-async def test_one_becomes_three_and_one_again(
+async def test_a_cluster_grows_from_one_voter_to_three_and_shrinks_again(
     autojump_clock: MockClock, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Any node takes the call; who is removed hands over, is told, and says so."""
@@ -97,7 +97,7 @@ async def test_a_follower_knows_that_the_leader_was_removed(
         assert leader.name not in report.addresses
 
 
-async def test_a_change_that_was_replaced_here_may_still_be_done(
+async def test_the_outcome_of_a_change_is_unknown_if_an_uncommitted_entry_replaces_it(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """By who has it and is elected next: only what is committed in its place ends it."""
@@ -145,7 +145,7 @@ async def test_a_removed_node_learns_it_and_a_restart_remembers(
 
 
 @pytest.mark.parametrize("voter", [True, False])
-async def test_a_name_that_comes_back_is_somebody_else(
+async def test_a_readmitted_name_is_a_new_member_and_its_old_directory_is_refused(
     autojump_clock: MockClock, tmp_path: Path, voter: bool
 ) -> None:
     """Wiped, removed, admitted again: it is fed, and counts; the old directory stays refused.
@@ -175,7 +175,9 @@ async def test_a_name_that_comes_back_is_somebody_else(
         await (await cluster.leader(among=others)).put("b", "2")
 
 
-async def test_replaced_in_one_step(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_a_dead_voter_is_replaced_in_one_step(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
         dead, other = await cluster.followers()
@@ -190,7 +192,7 @@ async def test_replaced_in_one_step(autojump_clock: MockClock, tmp_path: Path) -
         assert leader.node._contacts.addresses.keys() == {other.name, "n4"}
 
 
-async def test_what_would_lose_the_quorum_is_refused_unless_forced(
+async def test_a_change_that_would_lose_the_quorum_is_refused_unless_forced(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with running(tmp_path) as cluster:
@@ -219,7 +221,7 @@ async def test_what_would_lose_the_quorum_is_refused_unless_forced(
         (AddMember("n1", "tcp://x.test:1"), "n1 is already a member"),
     ],
 )
-async def test_what_makes_no_sense_is_refused_even_by_force(
+async def test_an_impossible_change_is_refused_even_if_forced(
     autojump_clock: MockClock, tmp_path: Path, what: Change, why: str
 ) -> None:
     async with running(tmp_path) as cluster:
@@ -242,7 +244,9 @@ async def test_names_and_addresses_are_checked(
             await change(cluster["n1"], what)
 
 
-async def test_without_a_leader_nothing_is_done(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_a_change_without_a_leader_fails_with_no_quorum(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     async with running(tmp_path) as cluster:
         await cluster.leader()
         for name in ("n2", "n3"):
@@ -252,7 +256,9 @@ async def test_without_a_leader_nothing_is_done(autojump_clock: MockClock, tmp_p
             await change(cluster["n1"], RemoveMember("n2"), timeout=1)
 
 
-async def test_a_demoted_leader_hands_over(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_a_demoted_leader_transfers_leadership(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     """pitfall 28"""
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
@@ -266,7 +272,9 @@ async def test_a_demoted_leader_hands_over(autojump_clock: MockClock, tmp_path: 
         await until(lambda: len(voters(other)) == 3)
 
 
-async def test_addresses_are_followed(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_a_changed_address_is_used_immediately_and_after_a_restart(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     """By all, at run time, and after a restart, whatever the configuration file said."""
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
@@ -299,7 +307,7 @@ async def test_changes_wait_for_their_turn(autojump_clock: MockClock, tmp_path: 
         assert len(voters(leader)) == 3
 
 
-async def test_a_change_that_cannot_end_holds_up_the_next(
+async def test_a_change_that_cannot_be_committed_blocks_the_next(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with running(tmp_path) as cluster:
@@ -317,7 +325,9 @@ async def test_a_change_that_cannot_end_holds_up_the_next(
 # ---- leadership
 
 
-async def test_drained(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_a_drained_node_gives_up_leadership_and_stays_drained_after_a_restart(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     """It hands over, stays away over a restart and an election, and is shown."""
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
@@ -345,7 +355,7 @@ async def test_drained(autojump_clock: MockClock, tmp_path: Path) -> None:
         await cluster.leader()
 
 
-async def test_who_does_not_answer_is_not_drained(
+async def test_changing_the_drain_of_an_unreachable_member_is_refused(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """The others have a quorum, so the error does not speak of one."""
@@ -357,7 +367,9 @@ async def test_who_does_not_answer_is_not_drained(
             await leader.node.drain(away, drained=False, force=False, timeout=5)
 
 
-async def test_the_last_one_is_not_drained(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_the_last_voter_that_can_lead_is_not_drained(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
         for host in await cluster.followers():

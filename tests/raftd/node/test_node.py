@@ -72,7 +72,9 @@ async def test_acknowledged_writes_survive_the_leader(
             await cluster.start(leader.name)
 
 
-async def test_all_at_once_restarted(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_a_crash_of_all_nodes_loses_no_term_and_no_acknowledged_write(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     """pitfall 1: terms never fall, nothing acknowledged is lost."""
     async with running(tmp_path) as cluster:
         term = 0
@@ -89,7 +91,7 @@ async def test_all_at_once_restarted(autojump_clock: MockClock, tmp_path: Path) 
             term = cluster["n1"].node.core.state.current_term
 
 
-async def test_a_cut_off_leader_answers_no_reads_and_acknowledges_nothing(
+async def test_a_partitioned_leader_answers_no_reads_and_acknowledges_nothing(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """pitfall 80, 18, 87"""
@@ -163,7 +165,9 @@ async def test_pure_reads_go_on_after_a_change_of_leader(
                 assert await cluster[name].get("a", timeout=30) == "1"
 
 
-async def test_transfer(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_leadership_is_transferred_on_request(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     """pitfall 93"""
     async with running(tmp_path) as cluster:
         for target in ["n1", "n2", "n3", "n1"]:
@@ -205,7 +209,9 @@ async def test_writes_wait_out_a_transfer(autojump_clock: MockClock, tmp_path: P
         assert await leader.get("k19") == "v"
 
 
-async def test_a_stopping_leader_hands_over(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_a_stopping_leader_transfers_leadership(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
         term = leader.node.core.state.current_term
@@ -215,7 +221,9 @@ async def test_a_stopping_leader_hands_over(autojump_clock: MockClock, tmp_path:
         await leader.node.hand_over(timeout=5)  # a follower has nothing to hand over
 
 
-async def test_too_much_uncommitted_is_busy(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_writes_beyond_the_limit_of_uncommitted_bytes_are_rejected_as_busy(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     """pitfall 95: the queue does not grow; what waits is told so at once."""
     async with running(tmp_path, raft=Settings(max_uncommitted_bytes=10_000)) as cluster:
         leader = await cluster.leader()
@@ -238,7 +246,9 @@ async def test_too_much_uncommitted_is_busy(autojump_clock: MockClock, tmp_path:
         assert leader.node.core.raft._raft.state.uncommitted_bytes < 12_000
 
 
-async def test_entry_size_limit(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_entries_are_accepted_exactly_up_to_the_size_limit(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     """pitfall 73: limit - 1, limit, limit + 1 through the whole path, then a restart."""
     async with running(tmp_path, entry_bytes=1000) as cluster:
         for host in [await cluster.leader(), *(await cluster.followers())]:
@@ -277,7 +287,7 @@ async def test_a_follower_far_behind_is_fed_from_the_disk(
         assert await cluster[late].get("k0", stale=True) == "v" * 50
 
 
-async def test_replies_after_the_session_has_ended_are_ignored(
+async def test_stopping_a_node_during_a_call_causes_no_error(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """A node that ends for a reason of its own ends with that."""

@@ -17,7 +17,7 @@ from tests.raftd.node.cluster import Cluster, Host, running, until
 from tests.raftd.node.membership import add
 
 
-async def test_a_copy_of_the_last_life_is_refused(
+async def test_a_copy_from_before_the_last_start_is_refused(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """It begins a life of the same number as the one that was lived meanwhile."""

@@ -47,7 +47,7 @@ def test_no_other_server_skips_the_election_timeout(members, role):
 
 
 @pytest.mark.parametrize("priority", [0, 1])
-async def test_it_can_write_when_it_is_ready(autojump_clock, tmp_path, priority):
+async def test_the_only_voter_can_write_when_it_is_ready(autojump_clock, tmp_path, priority):
     async with running(tmp_path, 1, priorities={"n1": priority}) as cluster:
         cluster.settings = msgspec.structs.replace(cluster.settings, listens=False)
         for _ in range(2):  # a new node with a peer port, then a restart without one
@@ -64,7 +64,7 @@ async def test_a_node_of_a_larger_cluster_is_ready_without_a_quorum(autojump_clo
         assert await seconds_until_ready(cluster["n1"]) == 0
 
 
-async def test_it_gives_its_learners_time_for_the_clone_check(autojump_clock, tmp_path):
+async def test_the_only_voter_gives_its_learners_time_for_the_clone_check(autojump_clock, tmp_path):
     async with running(tmp_path, 1) as cluster:
         host = await cluster.leader()
         learner = AddMember("n2", "tcp://127.0.0.1:2", voter=False)
@@ -76,7 +76,9 @@ async def test_it_gives_its_learners_time_for_the_clone_check(autojump_clock, tm
 
 
 @pytest.mark.parametrize("fault", ["disk full", "disk stalled", "has diverged"])
-async def test_it_starts_and_reports_why_it_cannot_write(autojump_clock, tmp_path, caplog, fault):
+async def test_the_only_voter_starts_and_reports_why_it_cannot_write(
+    autojump_clock, tmp_path, caplog, fault
+):
     async with running(tmp_path, 1) as cluster:
         host = cluster["n1"]
         if fault == "disk full":

@@ -44,7 +44,9 @@ class Answering:
         (ReportRequest(), OutcomeUnknown),
     ],
 )
-async def test_what_came_of_it(answer: AnyMessage | Exception, error: type[CallFailed]) -> None:
+async def test_each_failure_of_a_call_raises_the_matching_error(
+    answer: AnyMessage | Exception, error: type[CallFailed]
+) -> None:
     peers = cast("Peers", Answering(answer))
     with pytest.raises(CallFailed) as caught:
         await ask(peers, "n1", DrainRequest(True, False, 1), DrainResponse, 1)

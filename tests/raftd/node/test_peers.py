@@ -52,7 +52,7 @@ def genuine(cluster: Cluster) -> Envelope:
         ("incarnation", 0, "old copy"),
     ],
 )
-async def test_what_is_refused(
+async def test_a_message_with_a_wrong_identity_is_refused_with_the_reason(
     autojump_clock: MockClock, tmp_path: Path, field: str, value: object, reason: str
 ) -> None:
     """pitfall 10, 11, 12: said to the sender, and nothing else happens."""
@@ -85,7 +85,7 @@ async def test_a_node_warns_while_its_former_cluster_calls_it(
         assert not await warnings()
 
 
-async def test_nodes_that_were_restored_differently(
+async def test_nodes_that_were_restored_differently_report_what_differs(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """The message says what differs. A later answer that shows no id does not replace it."""
@@ -110,7 +110,7 @@ async def test_nodes_that_were_restored_differently(
         assert reason in cluster["n1"].node.peers.refused["n2"]
 
 
-async def test_who_has_a_certificate_speaks_for_nobody_else(
+async def test_a_certificate_does_not_authenticate_another_member(
     autojump_clock: MockClock, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with running(tmp_path) as cluster:
@@ -124,7 +124,7 @@ async def test_who_has_a_certificate_speaks_for_nobody_else(
 
 
 @pytest.mark.parametrize("term", [2**32 + 100, 2**63 - 1])
-async def test_a_term_that_no_election_leads_to_is_refused(
+async def test_an_implausibly_high_term_is_refused(
     autojump_clock: MockClock, tmp_path: Path, term: int
 ) -> None:
     """pitfall 13: nobody could be elected behind the last one."""
@@ -141,7 +141,7 @@ async def test_a_term_that_no_election_leads_to_is_refused(
         await leader.put("a", "1")
 
 
-async def test_who_does_not_know_the_cluster_does_not_learn_it(
+async def test_a_refusal_does_not_reveal_the_cluster_id_or_the_node_id(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with running(tmp_path) as cluster:

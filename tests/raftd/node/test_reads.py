@@ -75,7 +75,7 @@ async def test_a_leader_that_nobody_follows_any_more_gives_no_read_index(
             await leader.get("a", timeout=0.02)
 
 
-async def test_only_so_much_is_read_in_the_event_loop(
+async def test_reads_in_the_event_loop_are_limited_in_bytes(
     autojump_clock: MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running(tmp_path, 1) as cluster:

@@ -8,7 +8,9 @@ from tests.raftd.node.cluster import running, until
 from tests.raftd.node.undisturbed import TIMEOUTS_S, change
 
 
-async def test_it_does_not_elect_itself_while_it_replays_the_log(autojump_clock, tmp_path):
+async def test_a_member_with_a_reused_name_does_not_elect_itself_while_it_replays_the_log(
+    autojump_clock, tmp_path
+):
     """The log of a cluster that grew from n1 begins with n1 as the only voter."""
     slowly = Settings(max_append_bytes=1000, max_in_flight=1)
     async with running(tmp_path, 1, raft=slowly) as cluster:

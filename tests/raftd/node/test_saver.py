@@ -70,7 +70,7 @@ async def saving() -> AsyncIterator[tuple[Saver, Writes]]:
         yield saver, writes
 
 
-async def test_what_gathers_during_a_save_is_one_save() -> None:
+async def test_updates_that_arrive_during_a_save_share_the_next_save() -> None:
     """Of what later updates replace nothing is written: a log on disk has no gaps, and no index
     twice. pitfall 31"""
     async with saving() as (saver, writes):
@@ -86,7 +86,7 @@ async def test_what_gathers_during_a_save_is_one_save() -> None:
         assert writes.done[2:] == [(3, [(2, 1), (3, 2), (4, 3)]), *updates]
 
 
-async def test_a_snapshot_is_installed_between_what_comes_in_front_and_behind_it() -> None:
+async def test_a_snapshot_is_installed_between_the_saves_of_earlier_and_later_entries() -> None:
     """The log on disk begins behind it: what the one save would take is not the other's."""
     async with saving() as (saver, writes):
         before = update(log_of([1, 1], 2))

@@ -64,7 +64,7 @@ async def test_a_follower_behind_the_log_gets_the_snapshot(
 
 
 @pytest.mark.long
-async def test_a_snapshot_that_arrives_damaged_is_asked_for_again(
+async def test_a_snapshot_that_arrives_corrupt_is_requested_again(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """pitfall 54, 61"""
@@ -96,7 +96,7 @@ async def test_a_snapshot_that_arrives_damaged_is_asked_for_again(
 
 @pytest.mark.parametrize("bad", ["garbage", "nothing", "another state"])
 @pytest.mark.long
-async def test_a_snapshot_that_is_no_state_is_asked_for_again(
+async def test_a_snapshot_without_a_valid_state_is_requested_again(
     autojump_clock: MockClock, tmp_path: Path, caplog: pytest.LogCaptureFixture, bad: str
 ) -> None:
     """Whole, as its checksum says, but what the leader sent was never that state: log and state are
@@ -142,7 +142,7 @@ async def test_a_snapshot_that_is_no_state_is_asked_for_again(
         assert await state.get("k7", timeout=30) == "v" * 500
 
 
-async def test_who_knows_no_members_yet_takes_no_snapshot(
+async def test_a_node_that_knows_no_members_yet_takes_no_snapshot(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """A new member that has not come to its own admission: its snapshot would say that there is

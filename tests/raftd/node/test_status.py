@@ -46,7 +46,7 @@ async def test_a_new_member_that_is_refused_says_so(
 
 
 @pytest.mark.parametrize("asked", ["n1", "n2", "n3"])
-async def test_a_clock_that_is_off_is_told_whoever_is_asked(
+async def test_every_node_reports_the_same_wrong_clock(
     autojump_clock: MockClock, tmp_path: Path, asked: str
 ) -> None:
     async with running(tmp_path) as cluster:
@@ -72,7 +72,9 @@ async def test_clocks_are_compared_with_the_asked_node(
         assert [each.clock_ms for each in status.members] == [0, -7000, 3000]
 
 
-async def test_a_slow_answer_is_no_wrong_clock(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_a_slow_response_is_not_mistaken_for_a_wrong_clock(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     """Its clock was read somewhere in the round trip, most likely in the middle."""
 
     class SlowWay(Weather):
@@ -90,7 +92,7 @@ async def test_a_slow_answer_is_no_wrong_clock(autojump_clock: MockClock, tmp_pa
             assert [member.warnings for member in status.members] == [(), (), ()]
 
 
-async def test_what_a_node_warns_of_is_told_everywhere(
+async def test_every_node_reports_the_warning_of_a_member(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with running(tmp_path) as cluster:

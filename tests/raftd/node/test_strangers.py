@@ -78,7 +78,9 @@ async def test_the_only_node_does_not_tell_strangers_its_id(
             assert leader.disk.identity.node_id not in answer
 
 
-async def test_who_was_removed_is_refused_by_all(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_a_removed_member_is_refused_by_all_nodes(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     """Whatever it says of itself, as long as there is a leader."""
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
@@ -97,7 +99,7 @@ async def test_who_was_removed_is_refused_by_all(autojump_clock: MockClock, tmp_
         assert (cluster.leaders(), leader.node.core.state.current_term) == ([leader], term)
 
 
-async def test_a_later_member_is_heard_where_there_is_no_leader(
+async def test_a_node_without_a_leader_accepts_a_member_that_was_admitted_later(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """If it leads then, it is followed, and no other stranger takes its place."""
@@ -139,7 +141,7 @@ async def test_a_voter_that_lags_behind_elects_a_member_it_has_not_heard_of(
         await cluster["n3"].put("a", "1")
 
 
-async def test_a_new_node_tells_how_it_stands_and_nothing_else(
+async def test_a_new_node_sends_its_report_but_refuses_a_drain(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """It knows no members yet, and the others have to learn who it is."""
@@ -175,7 +177,7 @@ async def test_invented_names_use_no_memory(
         assert caplog.messages[-1] == ("refused a message: n1 does not know one-more as a member")
 
 
-async def test_later_members_are_remembered_up_to_a_number(
+async def test_the_number_of_remembered_unknown_members_is_limited(
     autojump_clock: MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running(tmp_path) as cluster:

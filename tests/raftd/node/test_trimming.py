@@ -27,7 +27,7 @@ def kept(host: Host) -> int:
     return int(size)
 
 
-async def test_only_so_much_is_kept(
+async def test_the_history_is_trimmed_to_its_size_limit(
     autojump_clock: MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(trimming, "STEP_EVENTS", 5)
@@ -60,7 +60,7 @@ async def test_only_so_much_is_kept(
         assert not [entry for entry in entries if entry.what.startswith("trim")]
 
 
-async def test_it_is_kept_for_so_long_and_a_new_leader_goes_on(
+async def test_the_history_is_trimmed_by_age_even_after_a_leader_change(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with running(tmp_path, history_age=100.0) as cluster:

@@ -40,7 +40,7 @@ async def test_an_isolated_follower_returns_to_the_same_term(autojump_clock, clu
     assert leadership(leader, away, other) == before
 
 
-async def test_a_cut_between_two_followers(autojump_clock, cluster):
+async def test_a_partition_between_two_followers_causes_no_election(autojump_clock, cluster):
     """pitfall 23: both still hear the leader, so neither may start an election."""
     leader, (one, other) = await cluster.leader(), await cluster.followers()
     before = leadership(leader)
@@ -52,7 +52,9 @@ async def test_a_cut_between_two_followers(autojump_clock, cluster):
     assert leadership(leader, one, other) == before
 
 
-async def test_a_follower_that_was_removed_while_the_cluster_grew(autojump_clock, cluster):
+async def test_a_follower_that_was_removed_while_the_cluster_grew_causes_no_election(
+    autojump_clock, cluster
+):
     """pitfalls 18, 44 and 49"""
     leader, (away, other) = await cluster.leader(), await cluster.followers()
     before = leadership(leader)
@@ -67,7 +69,9 @@ async def test_a_follower_that_was_removed_while_the_cluster_grew(autojump_clock
     assert leadership(leader, other, cluster["n4"], cluster["n5"]) == before
 
 
-async def test_a_leader_that_was_removed_while_it_was_isolated(autojump_clock, cluster):
+async def test_a_leader_that_was_removed_while_it_was_isolated_causes_no_election(
+    autojump_clock, cluster
+):
     """pitfalls 18, 47 and 48"""
     old, rest = await cluster.leader(), await cluster.followers()
     cluster.network.isolate(old.name, cluster.names)
@@ -95,7 +99,9 @@ async def test_the_removal_of_the_leader_costs_one_term(autojump_clock, tmp_path
             assert {each for _, each in leadership(*rest)} == {term + 1}
 
 
-async def test_a_node_of_another_cluster_at_the_address_of_a_member(autojump_clock, cluster):
+async def test_a_node_of_another_cluster_at_a_members_address_causes_no_election(
+    autojump_clock, cluster
+):
     """pitfalls 10 and 11"""
     leader, (replaced, other) = await cluster.leader(), await cluster.followers()
     before = leadership(leader)
@@ -109,7 +115,7 @@ async def test_a_node_of_another_cluster_at_the_address_of_a_member(autojump_clo
     assert leadership(leader, other) == before
 
 
-async def test_jumps_of_the_wall_clocks(autojump_clock, cluster):
+async def test_jumps_of_the_wall_clocks_cause_no_election(autojump_clock, cluster):
     """pitfall 83"""
     leader, followers = await cluster.leader(), await cluster.followers()
     before = leadership(leader)
@@ -121,7 +127,7 @@ async def test_jumps_of_the_wall_clocks(autojump_clock, cluster):
     assert leadership(leader, *followers) == before
 
 
-async def test_random_bytes_from_the_network(autojump_clock, cluster):
+async def test_random_bytes_from_the_network_cause_no_election(autojump_clock, cluster):
     """pitfall 77"""
     leader = await cluster.leader()
     before, dice = leadership(leader), random.Random(11)

@@ -55,7 +55,7 @@ async def take(watch: Watch, count: int) -> list[Change]:
     return found
 
 
-async def test_a_follower_tells_each_revision_once_and_in_order(
+async def test_a_follower_delivers_each_revision_once_and_in_order(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with running(tmp_path) as cluster:
@@ -85,7 +85,7 @@ async def test_a_watch_is_resumed_on_another_node(
             assert [change.revision for change in await take(watch, 3)] == missed
 
 
-async def test_without_changes_a_watch_tells_how_far_it_has_come(
+async def test_without_changes_a_watch_reports_its_progress(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with running(tmp_path, 1) as cluster:

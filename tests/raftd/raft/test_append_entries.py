@@ -24,7 +24,7 @@ def leading(members: tuple[str, ...] = THREE, *, settings: Settings | None = Non
 # ---- what leaves
 
 
-def test_as_many_requests_leave_as_the_window_takes() -> None:
+def test_a_leader_sends_only_as_many_requests_as_its_window_allows() -> None:
     network = leading(settings=SMALL)
     network.propose("n1", *[b"x" * 30] * 10)
     requests = network.sent(AppendEntriesRequest, to="n2")
@@ -33,7 +33,7 @@ def test_as_many_requests_leave_as_the_window_takes() -> None:
     assert all(len(request.entries) == 1 for request in requests)
 
 
-def test_an_entry_that_is_larger_than_a_request_may_be_leaves_alone() -> None:
+def test_an_entry_above_the_size_limit_is_sent_in_a_request_of_its_own() -> None:
     network = leading(settings=SMALL)
     network.propose("n1", b"x" * 500, b"y")
     first = network.sent(AppendEntriesRequest, to="n2")[0]
@@ -73,7 +73,7 @@ def test_a_peer_that_does_not_answer_gets_heartbeats_only() -> None:
 
 
 @pytest.mark.parametrize("lost", ["request", "answer"])
-def test_a_lost_request_takes_back_no_more_than_it_carried(lost: str) -> None:
+def test_a_lost_request_rewinds_the_next_index_only_to_its_own_start(lost: str) -> None:
     """A new leader that knows nothing about a peer continues where the lost request began, not at
     the beginning of the log."""
     network = Network(THREE, logs={name: [1] * 50 for name in THREE})
@@ -88,7 +88,7 @@ def test_a_lost_request_takes_back_no_more_than_it_carried(lost: str) -> None:
     assert network["n1"].state.progress["n3"].mode is Mode.PROBE
 
 
-def test_the_oldest_of_several_lost_requests_counts() -> None:
+def test_after_several_failed_requests_the_leader_resumes_at_the_oldest() -> None:
     network = leading(settings=SMALL)
     network.propose("n1", *[b"x" * 30] * 10)
     packets = [packet for packet in network.wire if packet.to == "n2"]
@@ -99,7 +99,7 @@ def test_the_oldest_of_several_lost_requests_counts() -> None:
     assert progress.paused
 
 
-def test_what_is_not_answered_is_sent_again_in_halves_and_grows_again() -> None:
+def test_the_request_size_halves_after_each_loss_and_recovers_after_responses() -> None:
     network = leading(THREE[:2], settings=Settings(max_append_bytes=1 << 20))
     network.propose("n1", *[bytes(1000)] * 1000)
 
@@ -122,7 +122,7 @@ def test_what_is_not_answered_is_sent_again_in_halves_and_grows_again() -> None:
     assert len(network["n2"].durable.entries) == 1001
 
 
-def test_a_link_that_carries_small_requests_only_brings_all_entries() -> None:
+def test_all_entries_arrive_over_a_link_that_loses_large_requests() -> None:
     """Large requests are lost every time, and each success makes the next request larger again."""
     network = leading(THREE[:2], settings=Settings(max_append_bytes=1 << 20))
     network.propose("n1", *[bytes(1000)] * 500)
@@ -135,7 +135,7 @@ def test_a_link_that_carries_small_requests_only_brings_all_entries() -> None:
     assert len(network["n2"].durable.entries) == 501
 
 
-def test_entries_that_memory_no_longer_has_are_read_from_disk() -> None:
+def test_entries_that_were_evicted_from_memory_are_read_from_disk() -> None:
     network = leading(settings=Settings(tail_bytes=100, max_append_bytes=200))
     network.isolate("n3")
     network.propose("n1", *[b"%d" % number for number in range(30)])
@@ -265,7 +265,7 @@ def test_a_follower_that_lost_acknowledged_entries_gets_no_more() -> None:
     assert network["n3"].durable.entries == []
 
 
-def test_a_follower_that_has_its_old_disk_again_gets_entries() -> None:
+def test_replication_resumes_when_a_wiped_follower_gets_its_disk_back() -> None:
     network = leading()
     network.propose("n1", b"x")
     network.deliver_all()
@@ -302,7 +302,7 @@ def test_an_old_response_does_not_lower_the_match_index(match_index: int) -> Non
     assert network["n1"].commit_index == 3
 
 
-def test_an_answer_beyond_the_log_is_not_believed() -> None:
+def test_a_match_index_beyond_the_leaders_log_is_ignored() -> None:
     network = leading()
     network.inject("n2", "n1", AppendEntriesResponse(1, True, 1, match_index=99))
     assert network["n1"].state.progress["n2"].match_index == 1
@@ -336,7 +336,7 @@ def test_an_acknowledgement_of_a_truncated_entry_counts_for_nothing() -> None:
     assert network["n1"].commit_index == before == 3
 
 
-def test_answers_of_strangers_are_ignored() -> None:
+def test_responses_from_non_members_and_from_the_leader_itself_are_ignored() -> None:
     """pitfall 12"""
     network = leading()
     network.propose("n1", b"x")

@@ -39,7 +39,7 @@ def test_a_repeated_request_after_a_compaction_truncates_nothing() -> None:
     assert (network["n2"].state.log.term_runs, network["n2"].state.log.last_index) == before
 
 
-def test_a_leader_that_compacted_answers_a_follower_that_lags() -> None:
+def test_a_lagging_follower_catches_up_after_the_leader_has_compacted_its_log() -> None:
     """pitfall 30: the match index of the peer is before the start of the leader's log."""
     network = leading()
     network.isolate("n3")
@@ -59,7 +59,9 @@ def test_a_leader_that_compacted_answers_a_follower_that_lags() -> None:
     prev=st.tuples(st.integers(0, 15), st.integers(0, 7)),
 )
 @settings(max_examples=150, deadline=None)
-def test_a_hint_is_never_beyond_the_log(own: list[int], prev: tuple[int, int]) -> None:
+def test_a_conflict_hint_never_points_beyond_the_followers_log(
+    own: list[int], prev: tuple[int, int]
+) -> None:
     """pitfall 32: and it leads back, to an index whose term it contains."""
     network = Network(THREE, logs={"n1": own})
     message = answer(network, rpcs.append(7, *prev))

@@ -31,7 +31,7 @@ THREE = Configuration(
 WITH_LEARNER = target(THREE, AddMember("n4", URLS["n4"], voter=False), 7)
 
 
-def test_who_is_added_is_a_learner_of_that_entry() -> None:
+def test_a_new_member_starts_as_a_learner_with_the_index_of_its_admission() -> None:
     """New members are learners at first. `since` has the entry that admitted them (pitfall 45)."""
     new = target(THREE, AddMember("n4", URLS["n4"]), 7)
     assert new.voters == THREE.voters
@@ -75,7 +75,7 @@ def test_a_removed_member_is_known_until_the_end_of_the_joint_configuration() ->
     assert "n3" not in new.addresses
 
 
-def test_a_replacement_is_one_step() -> None:
+def test_a_replacement_swaps_two_voters_in_one_joint_configuration() -> None:
     """The number of voters is the same at all times."""
     asked = target(THREE, ReplaceMember("n3", "n4", URLS["n4"]), 7)
     assert (asked.voters, asked.promotions) == (THREE.voters, {"n4": "n3"})
@@ -84,7 +84,7 @@ def test_a_replacement_is_one_step() -> None:
     assert last_step(joint).members == ("n1", "n2", "n4")
 
 
-def test_who_was_to_be_replaced_may_go_before() -> None:
+def test_a_member_can_be_removed_while_its_replacement_catches_up() -> None:
     asked = target(THREE, ReplaceMember("n3", "n4", URLS["n4"]), 7)
     gone = target(asked, RemoveMember("n3"), 9)
     assert gone.promotions == {"n4": ""}
@@ -121,13 +121,13 @@ def test_impossible_changes_are_refused(change: Change, why: str) -> None:
 
 
 @pytest.mark.parametrize("change", [RemoveMember("n1"), DemoteMember("n1")])
-def test_the_last_voter_stays(change: Change) -> None:
+def test_the_last_voter_cannot_be_removed_or_demoted(change: Change) -> None:
     """pitfall 46"""
     with pytest.raises(ChangeRefused, match="n1 is the last voter: a cluster needs at least one"):
         target(Configuration(("n1",), learners=("n2",)), change, 9)
 
 
-def test_a_dead_member_is_replaced_only_once() -> None:
+def test_a_second_replacement_of_the_same_member_is_refused() -> None:
     asked = target(THREE, ReplaceMember("n3", "n4", URLS["n4"]), 7)
     with pytest.raises(ChangeRefused, match="n3 is already being replaced"):
         target(asked, ReplaceMember("n3", "n5", URLS["n5"]), 8)

@@ -8,7 +8,7 @@ def commits(network):
     return [node.state.commit_index for node in network.up]
 
 
-def test_a_quiet_cluster_knows_at_once_and_a_slow_follower_when_it_has_the_entry():
+def test_followers_of_an_idle_leader_learn_of_a_commit_as_soon_as_they_have_the_entry():
     network = quiet()
     network.propose("n1", b"x")
     network.deliver_all(only=lambda packet: packet.to != "n3")
@@ -17,7 +17,7 @@ def test_a_quiet_cluster_knows_at_once_and_a_slow_follower_when_it_has_the_entry
     assert commits(network) == [2, 2, 2]
 
 
-def test_of_writes_in_a_row_only_the_first_and_the_last_cost_a_message():
+def test_only_the_first_and_last_write_of_a_burst_cause_a_commit_notice():
     network = quiet()
     notices = 0
     for _ in range(20):

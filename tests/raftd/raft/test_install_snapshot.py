@@ -53,7 +53,7 @@ def test_each_server_takes_its_own_snapshot() -> None:
     assert network["n1"].state.log.first_index == 1
 
 
-def test_the_entry_behind_a_snapshot_is_checked_against_it() -> None:
+def test_the_first_entry_after_a_snapshot_is_checked_against_the_snapshot() -> None:
     """7: index and term are there "to support the AppendEntries consistency check for the first log
     entry following the snapshot"."""
     network = behind(3)
@@ -119,7 +119,7 @@ def test_a_lost_chunk_is_sent_again() -> None:
     assert network["n3"].applied == network["n1"].applied
 
 
-def test_doubled_chunks_do_no_harm() -> None:
+def test_duplicated_chunks_do_no_harm() -> None:
     """pitfall 54: every chunk and every response arrives twice."""
     network = behind()
     network.sleep(0.1)
@@ -138,7 +138,7 @@ def test_doubled_chunks_do_no_harm() -> None:
 
 
 @pytest.mark.parametrize("answers_lost", [0, 1, 2])
-def test_after_the_snapshot_comes_the_log(answers_lost: int) -> None:
+def test_replication_resumes_without_a_gap_after_a_snapshot(answers_lost: int) -> None:
     """pitfalls 52 and 56: a follower that has the snapshot does not get it again, whether its last
     responses arrive or not, and there is no gap after it."""
     network = behind()
@@ -207,7 +207,7 @@ def test_a_follower_in_snapshot_mode_still_hears_heartbeats() -> None:
     assert network["n3"].applied == network["n1"].applied
 
 
-def test_a_follower_that_takes_a_snapshot_is_heard() -> None:
+def test_responses_to_chunks_maintain_the_leaders_quorum() -> None:
     """Its responses to chunks keep the leader in office. There may be no others, because no
     heartbeats are sent while there are chunks."""
     network = behind()
@@ -236,7 +236,7 @@ def test_unexpected_responses_change_no_progress(response: InstallSnapshotRespon
     assert (progress.match_index, progress.snapshot_offset) == (0, 0)
 
 
-def test_an_answer_about_another_snapshot_moves_nothing() -> None:
+def test_a_response_about_another_snapshot_does_not_change_the_offset() -> None:
     network = behind()
     network.sleep(0.1)
     network.tick("n1")

@@ -81,7 +81,7 @@ def test_a_leader_refuses_a_snapshot_in_its_own_term() -> None:
     assert network["n1"].state.role is Role.LEADER
 
 
-def test_an_installed_snapshot_is_durable_before_the_answer_leaves() -> None:
+def test_an_installed_snapshot_is_durable_before_the_response_is_sent() -> None:
     """Figure 13, with 5.1: a response never confirms what a crash would undo. pitfall 52"""
     network = in_role(Role.FOLLOWER, log=[1, 1])
     network["n1"].held.add("save")
@@ -94,7 +94,7 @@ def test_an_installed_snapshot_is_durable_before_the_answer_leaves() -> None:
     assert (network["n1"].state.log.first_index, network["n1"].state.log.last_index) == (1, 2)
 
 
-def test_entries_behind_an_installed_snapshot_are_saved_with_it() -> None:
+def test_entries_after_an_installed_snapshot_are_saved_with_it() -> None:
     network = in_role(Role.FOLLOWER)
     network["n1"].held.add("save")
     network.inject("n2", "n1", rpcs.snapshot(1, [1] * 4, MEMBERS))
@@ -184,7 +184,7 @@ def test_an_install_keeps_a_pending_configuration_that_follows_it() -> None:
     assert network["n1"].state.configurations == [(2, MEMBERS), (3, pending)]
 
 
-def test_an_append_that_was_answered_before_the_snapshot_comes_again() -> None:
+def test_a_repeated_request_from_before_the_snapshot_truncates_nothing() -> None:
     """pitfall 29: entries before the start of the log count as equal, so nothing is truncated."""
     network = install([1, 1, 2, 2, 3], [1, 1, 2])
     for prev, entries, match in (

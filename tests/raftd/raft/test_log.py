@@ -153,7 +153,9 @@ def test_without_a_snapshot_the_term_before_the_log_is_unknown() -> None:
 
 
 @pytest.mark.parametrize(("index", "term"), [(3, 5), (5, 5), (4, 4)])
-def test_a_log_takes_only_what_follows(index: int, term: int) -> None:
+def test_appending_after_a_gap_or_with_a_lower_term_is_an_assertion_error(
+    index: int, term: int
+) -> None:
     """Indexes have no gaps, and terms never fall along a log."""
     log = Log()
     for entry in log_of([1, 5, 5]):
@@ -162,7 +164,7 @@ def test_a_log_takes_only_what_follows(index: int, term: int) -> None:
         log.append(an_entry(index, term))
 
 
-def test_committed_entries_go_oldest_first_and_in_steps() -> None:
+def test_committed_entries_are_evicted_oldest_first_and_in_batches() -> None:
     """The tail is limited, but not every call cuts it."""
     log = Log()
     for index in range(1, 11):

@@ -67,7 +67,7 @@ def test_a_change_that_keeps_the_voters_needs_one_entry() -> None:
     assert not any(members.is_joint for _, members in network["n1"].state.configurations)
 
 
-def test_the_old_majority_alone_commits_nothing_in_between() -> None:
+def test_the_promotion_of_a_partitioned_learner_does_not_begin() -> None:
     """6: "agreement requires separate majorities from both". The old majority is n1, n2 and n3. The
     new one also needs n4, which gets no messages."""
     network = led(*THREE, learners=("n4",))
@@ -94,7 +94,7 @@ def test_a_learner_that_does_not_answer_is_not_promoted() -> None:
     assert network["n1"].commit_index == network["n1"].state.log.last_index
 
 
-def test_a_learner_is_promoted_by_whoever_leads() -> None:
+def test_a_pending_promotion_survives_restarts_and_leader_changes() -> None:
     """pitfall 45: the log says that it will be a voter, so neither a new leader nor a restart
     forgets it."""
     network = led(*THREE)
@@ -144,7 +144,7 @@ def test_other_changes_promote_no_learner(promote: bool) -> None:
     assert ("n5" in configuration(network, leader).voters) is promote
 
 
-def test_one_change_at_a_time() -> None:
+def test_a_second_change_is_refused_while_the_first_is_in_progress() -> None:
     """Thesis 4.1 and pitfall 39: the second waits for the first."""
     network = led(*FIVE)
     network.change("n1", RemoveMember("n5"))
@@ -154,7 +154,7 @@ def test_one_change_at_a_time() -> None:
     network.change("n1", RemoveMember("n4"))
 
 
-def test_a_new_leader_commits_an_entry_of_its_term_first() -> None:
+def test_a_new_leader_refuses_changes_until_it_has_committed_in_its_term() -> None:
     """pitfall 39: the bug of July 2015 needs a leader that begins a change before that."""
     network = led(*THREE)
     network.sleep(2)
@@ -169,7 +169,7 @@ def test_only_a_leader_changes_members() -> None:
         led(*THREE).change("n2", RemoveMember("n1"))
 
 
-def test_no_change_while_leadership_is_handed_over() -> None:
+def test_a_change_is_refused_during_a_leadership_transfer() -> None:
     network = led(*THREE)
     network.isolate("n1")
     network.transfer("n1", "n2")
@@ -178,7 +178,7 @@ def test_no_change_while_leadership_is_handed_over() -> None:
 
 
 @pytest.mark.parametrize("after", range(0, 40, 3))
-def test_whenever_the_leader_dies_the_change_ends_one_way_or_the_other(after: int) -> None:
+def test_the_next_leader_completes_a_replacement_after_a_crash_at_any_step(after: int) -> None:
     """pitfall 43: the leader dies after each message of a replacement. The next one continues with
     what is in its log, and in the end the cluster is complete."""
     network = led(*THREE)
@@ -214,7 +214,7 @@ def test_a_leader_removes_itself() -> None:
 
 
 @pytest.mark.parametrize("what", [RemoveMember("n1"), DemoteMember("n1")])
-def test_a_leader_that_is_no_voter_any_more_hands_over(what: Change) -> None:
+def test_a_removed_or_demoted_leader_transfers_leadership_immediately(what: Change) -> None:
     """6: "the leader steps down once it has committed the C_new log entry". Its successor need not
     wait for an election timeout. A demoted leader no longer counts itself. pitfall 28"""
     network = led(*THREE)
@@ -315,7 +315,7 @@ def test_a_readmitted_member_does_not_count_in_older_configurations() -> None:
     assert network["n1"].state.counts("n4", index)
 
 
-def test_a_voter_that_was_cut_off_while_members_changed_does_not_block_elections() -> None:
+def test_a_voter_that_missed_membership_changes_does_not_block_elections() -> None:
     """pitfall 44: n4 and n5 were added while n3 was away. n1 is dead, so n3 is needed."""
     network = led(*THREE)
     network.partition(["n1", "n2", "n4", "n5"], ["n3"])
@@ -334,7 +334,7 @@ def test_a_voter_that_was_cut_off_while_members_changed_does_not_block_elections
     assert configuration(network, "n3").voters == FIVE
 
 
-def test_an_election_in_a_joint_configuration_ends() -> None:
+def test_a_joint_configuration_with_diverging_logs_elects_a_leader() -> None:
     """pitfall 16: the longest log ends in an older term than a shorter one, and there are six
     voters in two halves. Still, someone is elected."""
     members = Configuration(("n4", "n5", "n6"), outgoing_voters=("n1", "n2", "n3"))
@@ -365,14 +365,14 @@ def test_leadership_goes_to_voters_only(target: str) -> None:
         network.transfer("n1", target)
 
 
-def test_a_learner_does_not_stand_when_told_to() -> None:
+def test_a_learner_does_not_campaign_after_timeout_now() -> None:
     """pitfalls 21 and 94"""
     network = led(*THREE, learners=("n4",))
     network.inject("n1", "n4", rpcs.timeout_now(1))
     assert network["n4"].state.role is Role.FOLLOWER
 
 
-def test_the_best_successor_is_the_preferred_one() -> None:
+def test_a_transfer_without_a_target_chooses_the_highest_rank() -> None:
     network = led(*THREE)
     network["n1"].running.rank({"n2": 5, "n3": 1})
     network.partition(["n1", "n3"], ["n2"])

@@ -22,7 +22,7 @@ def receivers(network):
 
 
 @pytest.mark.parametrize(("members", "preferred"), [(THREE, ["n2"]), (FIVE, ["n2", "n3"])])
-def test_the_others_get_one_batch_after_a_pause(members, preferred):
+def test_followers_outside_the_majority_get_one_batch_after_a_pause(members, preferred):
     network = busy(members)
     for _ in range(5):
         network.propose("n1", b"x")
@@ -39,13 +39,13 @@ def test_the_others_get_one_batch_after_a_pause(members, preferred):
 @pytest.mark.parametrize(
     "payloads", [[b"x"] * pacing.MAX_HELD_ENTRIES, [bytes(pacing.MAX_HELD_BYTES)]], ids=len
 )
-def test_a_full_batch_does_not_wait(payloads):
+def test_a_full_batch_is_sent_without_the_pause(payloads):
     network = busy()
     network.propose("n1", *payloads)
     assert receivers(network) == ["n2", "n3"]
 
 
-def test_a_transfer_does_not_wait():
+def test_the_target_of_a_transfer_gets_entries_without_the_pause():
     network = busy()
     network.propose("n1", b"x")
     network.transfer("n1", "n3")

@@ -210,7 +210,7 @@ def test_a_vote_counts_once() -> None:
     assert network["n1"].state.role is Role.CANDIDATE
 
 
-def test_one_vote_a_term_first_come_first_served() -> None:
+def test_only_the_first_candidate_of_a_term_gets_the_vote() -> None:
     """5.2: "each server will vote for at most one candidate in a given term, on a
     first-come-first-served basis". The same candidate gets the same answer again."""
     network = Network(FIVE)
@@ -234,7 +234,7 @@ def test_a_new_leader_establishes_its_authority_at_once() -> None:
 
 @pytest.mark.parametrize("role", [Role.CANDIDATE, Role.PRE_CANDIDATE])
 @pytest.mark.parametrize("newer", [0, 1])
-def test_a_candidate_recognises_the_leader_of_its_term(role: Role, newer: int) -> None:
+def test_a_candidate_recognizes_the_leader_of_its_term(role: Role, newer: int) -> None:
     """5.2: "if the leader's term (included in its RPC) is at least as large as the candidate's
     current term, then the candidate recognizes the leader as legitimate and returns to follower
     state"."""

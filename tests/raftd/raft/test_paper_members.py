@@ -47,7 +47,7 @@ def test_the_latest_configuration_in_the_log_counts() -> None:
     assert state.commit_index == 0
 
 
-def test_a_truncated_configuration_is_taken_back() -> None:
+def test_truncating_a_configuration_entry_restores_the_previous_configuration() -> None:
     """6: the same sentence, when the entry is truncated. pitfall 40"""
     network = Network(OLD)
     state = network["n1"].state
@@ -59,7 +59,7 @@ def test_a_truncated_configuration_is_taken_back() -> None:
 
 @pytest.mark.parametrize("restart", [False, True])
 @pytest.mark.parametrize(("index", "left"), [(4, JOINT), (3, JOINT), (2, OLD), (1, OLD)])
-def test_several_configurations_are_taken_back_at_once(
+def test_a_truncation_can_undo_several_configurations(
     index: int, left: Configuration, restart: bool
 ) -> None:
     """6: the same, for two entries, and after a restart. pitfalls 40 and 41"""
@@ -119,7 +119,7 @@ def test_a_joint_commit_needs_both_majorities() -> None:
         assert network["n1"].commit_index == commits, followers
 
 
-def test_a_leader_that_has_lost_its_vote_does_not_count_itself() -> None:
+def test_a_leader_that_is_no_longer_a_voter_does_not_count_itself() -> None:
     """pitfall 28: n1 leads, although its newest configuration does not contain it. Two of the three
     new voters must have an entry before it is committed."""
     new = rpcs.configuration_entry(2, 1, NEW)
@@ -227,7 +227,7 @@ def test_a_configuration_without_voters_elects_nobody() -> None:
     assert network.sent(RequestVoteRequest) == []
 
 
-def test_the_payload_of_a_configuration_entry() -> None:
+def test_a_configuration_is_decoded_as_it_was_encoded() -> None:
     configuration = Configuration(("a",), ("b",), ("c",), {"a": "tcp://[::1]:7001"})
     assert decode(encode(configuration)) == configuration
     assert configuration.is_joint

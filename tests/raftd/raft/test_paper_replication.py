@@ -35,7 +35,7 @@ def test_a_command_is_appended_and_sent_to_all_in_parallel() -> None:
         assert [record.payload(entry) for entry in request.entries] == [b"x"]
 
 
-def test_commands_that_come_together_leave_together() -> None:
+def test_commands_of_one_turn_share_a_save_and_a_request() -> None:
     """Many calls share one update: one save, and one AppendEntries for each follower."""
     network = Network(THREE)
     network.elect("n1")
@@ -46,7 +46,7 @@ def test_commands_that_come_together_leave_together() -> None:
     assert len(network["n1"].updates[-2].entries) == 3
 
 
-def test_a_request_names_what_stands_in_front() -> None:
+def test_a_request_has_the_index_and_term_of_the_preceding_entry() -> None:
     """5.3: "when sending an AppendEntries RPC, the leader includes the index and term of the entry
     in its log that immediately precedes the new entries"."""
     network = in_role(Role.LEADER, log=[1, 1, 3])
@@ -71,7 +71,7 @@ def test_an_entry_is_committed_once_a_majority_has_it(members: tuple[str, ...]) 
     assert network["n1"].commands == [b"x"]
 
 
-def test_all_in_front_of_a_committed_entry_is_committed() -> None:
+def test_committing_an_entry_commits_all_preceding_entries() -> None:
     """5.3: "this also commits all preceding entries in the leader's log, including entries created
     by previous leaders"."""
     network = Network(THREE, logs={"n1": [1, 2, 2], "n2": [1, 2, 2], "n3": []})
@@ -110,7 +110,9 @@ def test_entries_are_applied_in_the_order_of_the_log() -> None:
 @pytest.mark.parametrize(
     ("prev", "agrees"), [((0, 0), True), ((2, 1), True), ((3, 1), False), ((4, 2), False)]
 )
-def test_the_consistency_check(prev: tuple[int, int], agrees: bool) -> None:
+def test_a_follower_accepts_entries_only_if_the_preceding_entry_matches(
+    prev: tuple[int, int], agrees: bool
+) -> None:
     """5.3: "if the follower does not find an entry in its log with the same index and term, then it
     refuses the new entries"."""
     network = in_role(Role.FOLLOWER, log=[1, 1, 2])
@@ -132,7 +134,7 @@ def test_conflicting_entries_are_overwritten() -> None:
     assert [entry.term for entry in network["n1"].durable.entries] == [1, 1, 3]
 
 
-def test_a_new_leader_starts_behind_its_last_entry() -> None:
+def test_a_new_leader_sets_each_next_index_after_its_last_entry() -> None:
     """5.3: "when a leader first comes to power, it initializes all next_index values to the index
     just after the last one in its log". Figure 2: match_index "initialized to 0"."""
     network = in_role(Role.CANDIDATE, log=[1, 1, 2])
@@ -143,7 +145,7 @@ def test_a_new_leader_starts_behind_its_last_entry() -> None:
 
 
 @pytest.mark.parametrize("follower", list("abcdef"))
-def test_figure_7(follower: str) -> None:
+def test_figure_7_each_followers_log_converges_to_the_leaders(follower: str) -> None:
     """5.3, Figure 7: "the leader handles inconsistencies by forcing the followers' logs to
     duplicate its own"; "one AppendEntries RPC will be required for each term with conflicting
     entries, rather than one RPC per entry". pitfall 33"""
@@ -246,7 +248,7 @@ def test_a_crashed_follower_is_caught_up() -> None:
     assert network.leaders == ["n1"]
 
 
-def test_a_server_that_answered_and_crashed_is_asked_again() -> None:
+def test_a_request_is_repeated_if_the_follower_crashes_before_it_responds() -> None:
     """5.5: "if a server crashes after completing an RPC but before responding, then it will receive
     the same RPC again after it restarts"."""
     network = Network(THREE[:2])

@@ -57,7 +57,7 @@ def test_a_vote_request_contains_last_index_and_last_term() -> None:
         assert (request.last_log_index, request.last_log_term) == (4, 4)
 
 
-def test_only_who_has_all_committed_entries_can_win() -> None:
+def test_only_a_candidate_with_all_committed_entries_can_win() -> None:
     """5.4.1: "a candidate must contact a majority of the cluster in order to be elected, which
     means that every committed entry must be present in at least one of those servers"."""
     network = Network(FIVE)
@@ -147,7 +147,7 @@ def test_terms_and_votes_are_saved_before_anybody_hears_of_them() -> None:
     assert network["n1"].durable.hard_state == HardState(5, "n2")
 
 
-def test_a_vote_is_remembered_by_the_next_life() -> None:
+def test_a_vote_survives_a_restart() -> None:
     """Figure 2, persistent state: voted_for. pitfalls 4 and 5: also a vote for itself."""
     network = in_role(Role.CANDIDATE)
     assert network["n1"].durable.hard_state == HardState(2, "n1")
@@ -182,7 +182,7 @@ def test_the_commit_index_never_goes_back() -> None:
     assert len(network["n1"].applied) == 3
 
 
-def test_a_commit_index_survives_no_crash_but_what_was_applied_does() -> None:
+def test_after_a_crash_the_commit_index_restarts_at_the_applied_index() -> None:
     """Figure 2: commit_index is volatile, but the state machine remembers what it has applied.
     pitfall 27: that stays the same."""
     for keep_state in (True, False):

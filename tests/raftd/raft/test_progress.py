@@ -8,7 +8,7 @@ from raftd.raft.state import Settings
 from tests.raftd.raft.network import Network
 
 
-def test_a_probe_has_one_request_under_way() -> None:
+def test_probing_allows_one_request_in_flight() -> None:
     progress = Progress(5, 0.0)
     assert progress.mode is Mode.PROBE
     assert progress.has_room(3)
@@ -16,7 +16,7 @@ def test_a_probe_has_one_request_under_way() -> None:
     assert not progress.has_room(3)
 
 
-def test_replication_has_as_many_under_way_as_the_window_takes() -> None:
+def test_replication_allows_a_full_window_of_requests_in_flight() -> None:
     progress = Progress(5, 0.0)
     progress.mode = Mode.REPLICATE
     for request_id in range(3):
@@ -27,7 +27,7 @@ def test_replication_has_as_many_under_way_as_the_window_takes() -> None:
     assert progress.has_room(3)
 
 
-def test_nothing_leaves_while_paused_or_while_entries_are_read() -> None:
+def test_nothing_is_sent_while_paused_or_while_entries_are_read() -> None:
     progress = Progress(5, 0.0)
     progress.paused = True
     assert not progress.has_room(3)
@@ -58,7 +58,7 @@ def test_an_acknowledgement_of_less_does_not_lower_the_next_index() -> None:
     assert progress.next_index == 20
 
 
-def test_going_back_opens_the_window() -> None:
+def test_returning_to_probing_frees_the_window() -> None:
     """pitfall 96"""
     progress = Progress(5, 0.0)
     progress.mode = Mode.REPLICATE
@@ -112,7 +112,7 @@ def test_a_full_window_opens_again_however_its_requests_end() -> None:
     assert network["n1"].state.progress["n2"].in_flight == {}
 
 
-def test_bytes_that_wait_to_be_committed_are_given_back() -> None:
+def test_the_count_of_uncommitted_bytes_returns_to_zero() -> None:
     """pitfall 96: the counter that leads to `Busy` does not leak."""
     network = Network(["n1", "n2", "n3"])
     network.elect("n1")

@@ -28,7 +28,7 @@ def test_has_majority_counts_each_voter_once(voters: tuple[str, ...]) -> None:
         assert quorum.can_still_win(configuration, no) is expected
 
 
-def test_learners_and_strangers_count_for_nothing() -> None:
+def test_learners_and_non_members_do_not_count_toward_a_majority() -> None:
     configuration = Configuration(("a", "b", "c"), learners=("x", "y"))
     assert not quorum.has_majority(configuration, lambda name: name in {"a", "x", "y", "stranger"})
 

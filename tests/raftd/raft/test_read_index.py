@@ -38,7 +38,7 @@ def test_a_read_waits_for_a_round_of_heartbeats() -> None:
 
 
 @pytest.mark.parametrize("answers", [1, 2])
-def test_a_majority_of_five_is_three(answers: int) -> None:
+def test_a_read_among_five_voters_needs_two_followers(answers: int) -> None:
     """6.4: "a majority", the leader included."""
     network = leading(FIVE)
     ticket = network.read("n1")
@@ -55,7 +55,7 @@ def test_learners_confirm_nothing() -> None:
     assert network["n1"].reads == {}
 
 
-def test_both_halves_confirm_a_read() -> None:
+def test_a_read_in_a_joint_configuration_needs_both_majorities() -> None:
     network = Network(Configuration(("n1", "n2", "n3"), outgoing_voters=("n1", "n4", "n5")))
     network.sleep(2)
     network.tick("n1")
@@ -153,7 +153,7 @@ def test_a_refusal_of_another_term_confirms_nothing() -> None:
     assert network["n1"].reads == {}
 
 
-def test_any_answer_in_the_term_confirms() -> None:
+def test_a_refusal_in_the_leaders_term_confirms_a_read() -> None:
     """A rejected entry, or a chunk of a snapshot, also shows who leads."""
     network = leading()
     ticket = network.read("n1")
@@ -180,7 +180,7 @@ def test_a_partitioned_leader_answers_no_read() -> None:
 
 
 @pytest.mark.parametrize("how", ["request", "response", "quorum"])
-def test_reads_end_when_leadership_does(how: str) -> None:
+def test_waiting_reads_fail_when_leadership_is_lost(how: str) -> None:
     """pitfall 82: every waiting read gets an answer, however leadership ends."""
     network = leading()
     tickets = [network.read("n1"), network.read("n1")]

@@ -40,7 +40,7 @@ def test_a_pre_vote_raises_no_term() -> None:
     assert network["n1"].state.current_term == 1
 
 
-def test_a_pre_vote_binds_nobody() -> None:
+def test_several_candidates_can_get_a_pre_vote_and_nothing_is_saved() -> None:
     """Thesis 9.6: it only asks. Several candidates may get a yes, and nothing is saved."""
     network = Network(FIVE)
     for sender in FIVE[1:]:
@@ -85,7 +85,7 @@ def test_votes_are_refused_while_a_leader_is_heard(
     assert network["n1"].state.current_term == (2 if grants and not pre_vote else 1)
 
 
-def test_a_leader_with_a_quorum_stays() -> None:
+def test_a_leader_with_a_quorum_refuses_votes_and_keeps_leading() -> None:
     """Thesis 4.2.3: a leader counts as hearing a leader while it hears its followers (6.2)."""
     network = Network(THREE)
     network.elect("n1")
@@ -109,7 +109,7 @@ def test_a_vote_for_a_transfer_is_given_at_once() -> None:
     assert network["n2"].durable.hard_state == HardState(2, "n3")
 
 
-def test_the_leader_that_is_heard_may_ask_itself() -> None:
+def test_followers_vote_for_their_restarted_leader_without_waiting() -> None:
     """pitfall 22: the leader was restarted and is the best candidate. Its followers accept it."""
     network = Network(THREE)
     network.elect("n1")
@@ -139,7 +139,7 @@ def test_a_partitioned_server_disturbs_nobody_when_it_returns() -> None:
     assert network["n3"].commands == [b"x"]
 
 
-def test_pre_vote_answers_are_no_votes() -> None:
+def test_a_granted_pre_vote_does_not_count_as_a_vote() -> None:
     """pitfall 24: each round starts from nothing."""
     network = in_role(Role.CANDIDATE)
     network.inject("n2", "n1", RequestVoteResponse(2, True, 1, pre_vote=True))
@@ -148,7 +148,7 @@ def test_pre_vote_answers_are_no_votes() -> None:
     assert network["n1"].state.votes == {"n1": True}
 
 
-def test_votes_are_no_pre_vote_answers() -> None:
+def test_a_granted_vote_does_not_count_as_a_pre_vote() -> None:
     """pitfall 24: a candidate that asks again in the next round does not count old votes."""
     network = in_role(Role.CANDIDATE)
     network.tick("n1")
@@ -195,7 +195,7 @@ def test_a_long_old_log_and_a_short_new_one_elect_somebody() -> None:
 
 
 @pytest.mark.parametrize(("one", "other"), list(permutations(THREE, 2)))
-def test_a_one_way_cut_stops_nobody_for_long(one: str, other: str) -> None:
+def test_writes_continue_during_a_one_way_partition(one: str, other: str) -> None:
     """pitfall 23: writes continue, whichever direction fails and whoever led."""
     for leader in THREE:
         network = Network(THREE)
@@ -212,7 +212,7 @@ def test_a_one_way_cut_stops_nobody_for_long(one: str, other: str) -> None:
         assert network[now_leader].state.current_term == term
 
 
-def test_everybody_cut_off_and_back_elects_one() -> None:
+def test_a_leader_is_elected_after_a_total_partition_heals() -> None:
     network = Network(FIVE)
     network.elect("n1")
     network.partition(*[[name] for name in FIVE])
@@ -249,7 +249,7 @@ def test_stepping_down_forgets_no_vote() -> None:
     assert network["n1"].durable.hard_state == HardState(1, "n1")
 
 
-def test_a_candidate_that_follows_has_still_voted() -> None:
+def test_a_candidate_that_accepts_a_leader_keeps_its_vote() -> None:
     """pitfall 4: the same, for a candidate that accepts a leader."""
     network = in_role(Role.CANDIDATE)
     network.inject("n2", "n1", rpcs.append(2))
@@ -311,7 +311,9 @@ def test_a_single_voter_leads_only_once_its_vote_is_saved() -> None:
 
 @pytest.mark.parametrize("role", list(Role))
 @pytest.mark.parametrize("sender", ["n1", "stranger"])
-def test_messages_from_oneself_or_from_strangers_do_no_harm(role: Role, sender: str) -> None:
+def test_messages_from_the_server_itself_or_from_non_members_do_no_harm(
+    role: Role, sender: str
+) -> None:
     """pitfall 12: the envelope is checked elsewhere. Here such messages break nothing and elect
     nobody, and there is still only one vote in each term."""
     network = in_role(role, log=[1, 1])

@@ -63,7 +63,7 @@ def test_the_target_is_brought_up_to_date_first() -> None:
 
 
 @pytest.mark.parametrize("resign", [False, True])
-def test_a_transfer_to_a_dead_target_ends(resign: bool) -> None:
+def test_a_transfer_to_a_dead_target_is_aborted_after_an_election_timeout(resign: bool) -> None:
     """3.10: "if leadership transfer does not complete after about an election timeout, the prior
     leader aborts the transfer and resumes accepting client requests". pitfall 92. With `resign`, it
     steps down in any case."""
@@ -85,7 +85,7 @@ def test_a_transfer_to_a_dead_target_ends(resign: bool) -> None:
         assert network["n1"].commands == [b"x"]
 
 
-def test_a_lost_timeout_now_ends_too() -> None:
+def test_a_leader_accepts_commands_again_after_a_lost_timeout_now() -> None:
     """pitfall 92"""
     network = leading()
     network.transfer("n1", "n2")
@@ -109,7 +109,7 @@ def test_a_transfer_does_not_outlive_leadership() -> None:
     network.propose("n1", b"x")
 
 
-def test_transfers_back_and_forth_under_load() -> None:
+def test_repeated_transfers_under_load_lose_no_write() -> None:
     """pitfall 93: each term has one leader (the network checks that), and no write is lost."""
     network = leading(FIVE)
     done: list[bytes] = []
@@ -139,7 +139,7 @@ def test_a_transfer_to_oneself_a_learner_or_a_stranger_is_refused(target: str, w
     assert network["n1"].state.transfer is None
 
 
-def test_the_best_successor_is_chosen() -> None:
+def test_a_transfer_without_a_target_chooses_the_voter_with_the_longest_log() -> None:
     """It is the one with the longest log of those heard from recently. Learners are excluded."""
     network = Network(Configuration(THREE, learners=("n4",)))
     network.elect("n1")
@@ -157,7 +157,7 @@ def test_a_member_that_has_stopped_answering_is_not_chosen_as_successor() -> Non
     assert network.transfer("n1") == "n2"
 
 
-def test_without_a_successor_nothing_is_handed_over() -> None:
+def test_a_transfer_is_refused_if_no_other_voter_responds() -> None:
     network = leading()
     network.crash("n2")
     network.crash("n3")
@@ -208,7 +208,7 @@ def test_a_repeated_timeout_now_starts_one_election() -> None:
     assert network["n2"].state.current_term == 2
 
 
-def test_a_target_that_is_still_saving_asks_only_afterwards() -> None:
+def test_a_target_requests_votes_only_after_it_has_saved_its_log() -> None:
     """pitfalls 38 and 94: in the election, only the saved part of its log counts."""
     network = Network(THREE)
     node = network["n1"]
@@ -260,7 +260,7 @@ def test_a_candidate_that_may_not_lead_gives_up(role: Role) -> None:
     assert network["n1"].state.role is Role.FOLLOWER
 
 
-def test_a_leader_that_may_not_lead_hands_over() -> None:
+def test_a_leader_that_may_not_lead_transfers_leadership() -> None:
     network = leading()
     network["n1"].running.set_may_lead(network.now, may_lead=False)
     network.settle("n1")

@@ -32,7 +32,7 @@ def test_a_leader_without_a_quorum_steps_down() -> None:
 
 
 @pytest.mark.parametrize("alive", [("n2", "n3"), ("n4", "n5"), ("n2", "n5")])
-def test_a_leader_with_a_quorum_leads_on(alive: tuple[str, ...]) -> None:
+def test_a_leader_keeps_leading_with_any_majority(alive: tuple[str, ...]) -> None:
     """6.2: the same sentence; any majority will do."""
     network = Network(FIVE)
     network.elect("n1")
@@ -44,7 +44,7 @@ def test_a_leader_with_a_quorum_leads_on(alive: tuple[str, ...]) -> None:
     assert network["n1"].state.current_term == 1
 
 
-def test_only_answers_of_its_own_term_keep_a_leader() -> None:
+def test_responses_of_an_older_term_do_not_maintain_a_leaders_quorum() -> None:
     network = Network(THREE)
     network.elect("n1")
     for _ in range(30):
@@ -62,7 +62,7 @@ def test_a_follower_has_no_quorum() -> None:
 
 
 @pytest.mark.parametrize("role", list(Role))
-def test_looking_at_the_clock_too_early_does_nothing(role: Role) -> None:
+def test_a_timeout_before_the_deadline_has_no_effect(role: Role) -> None:
     """`timed_out` is harmless before the deadline."""
     network = in_role(role)
     before = network["n1"].deadline
@@ -75,7 +75,7 @@ def test_looking_at_the_clock_too_early_does_nothing(role: Role) -> None:
 
 
 @pytest.mark.parametrize("role", list(Role))
-def test_a_deadline_that_has_passed_moves(role: Role) -> None:
+def test_after_a_timeout_the_next_deadline_is_in_the_future(role: Role) -> None:
     """Otherwise the node would call again and again, also after the machine has slept for long."""
     network = in_role(role)
     for silence in (0.0, 0.1, 3600.0):
@@ -85,7 +85,7 @@ def test_a_deadline_that_has_passed_moves(role: Role) -> None:
         assert network["n1"].deadline > network.now
 
 
-def test_after_a_long_sleep_a_leader_asks_before_it_leads_on() -> None:
+def test_a_leader_steps_down_after_a_long_freeze() -> None:
     """After a process was stopped and continued, nobody has answered within an election timeout."""
     network = Network(THREE)
     network.elect("n1")
@@ -95,7 +95,7 @@ def test_after_a_long_sleep_a_leader_asks_before_it_leads_on() -> None:
     assert network.leaders == []
 
 
-def test_heartbeats_are_left_out_where_entries_have_just_gone() -> None:
+def test_a_follower_that_has_just_received_entries_gets_no_heartbeat() -> None:
     network = Network(THREE)
     network.elect("n1")
     network.heartbeat("n1")
@@ -109,7 +109,7 @@ def test_heartbeats_are_left_out_where_entries_have_just_gone() -> None:
     assert [r for r in network.sent(AppendEntriesRequest, to="n2") if not r.entries] == []
 
 
-def test_heartbeats_carry_no_more_than_a_follower_can_check() -> None:
+def test_heartbeats_refer_only_to_acknowledged_entries() -> None:
     """They refer to acknowledged entries only, so they never conflict, whatever is on its way."""
     network = Network(THREE, logs={"n1": [1] * 9, "n2": [1] * 9, "n3": []})
     network.sleep(2)
@@ -126,7 +126,7 @@ def test_heartbeats_carry_no_more_than_a_follower_can_check() -> None:
         assert (beat.prev_log_index, beat.prev_log_term) == (10, 2)
 
 
-def test_a_cluster_of_one() -> None:
+def test_a_single_voter_elects_itself_and_commits() -> None:
     network = Network(["n1"])
     network.run(3)
     assert network.leaders == ["n1"]
@@ -139,7 +139,7 @@ def test_a_cluster_of_one() -> None:
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_time_alone_elects_a_leader(seed: int) -> None:
+def test_random_election_timeouts_soon_produce_one_leader(seed: int) -> None:
     """5.6: with messages much faster than the election timeout somebody wins soon."""
     network = Network(FIVE, seed=seed, settings=Settings(election_timeout=(0.15, 0.3)))
     network.run(1.5, latency=0.005)

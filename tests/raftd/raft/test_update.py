@@ -60,7 +60,7 @@ def test_notes_for_debugging_are_made_only_on_request() -> None:
     assert [note.level for note in taken(network, call).notes] == ["info"]
 
 
-def test_an_update_is_given_once() -> None:
+def test_an_update_does_not_repeat_the_work_of_the_previous_one() -> None:
     network = in_role(Role.FOLLOWER)
     first = taken(network, receive(network, rpcs.append(3, 0, 0, [3])))
     second = taken(network, lambda node: None)
@@ -93,7 +93,7 @@ def test_messages_about_unsaved_state_wait_for_the_save(message: Message) -> Non
     [rpcs.vote(0), rpcs.append(0), rpcs.append(1, 1, 1), rpcs.vote(2, 9, 9, pre_vote=True)],
     ids=["stale vote", "stale append", "a heartbeat", "a pre-vote"],
 )
-def test_messages_about_saved_state_leave_at_once(message: Message) -> None:
+def test_messages_about_saved_state_are_sent_immediately(message: Message) -> None:
     network = in_role(Role.FOLLOWER, log=[1])
     network.inject("n2", "n1", rpcs.append(1))
     network.sleep(5)
@@ -114,7 +114,7 @@ def test_a_refusal_waits_too_while_its_term_is_unsaved() -> None:
     assert (out.message.success, out.message.term) == (False, 5)
 
 
-def test_a_leaders_entries_leave_while_it_saves_them() -> None:
+def test_a_leader_sends_entries_while_it_saves_them() -> None:
     """10.2.1: "the leader can write to its disk in parallel with replicating to the followers and
     them writing to their disks"."""
     network = Network(THREE)
@@ -153,7 +153,7 @@ def test_a_majority_without_the_leader_commits() -> None:
     assert network["n1"].commands == [b"x"]
 
 
-def test_what_is_not_saved_stays_in_memory() -> None:
+def test_unsaved_entries_are_not_evicted_from_memory() -> None:
     """Even if it is committed: no disk could provide it for a slow follower. pitfall 33"""
     network = Network(FIVE, settings=Settings(tail_bytes=0))
     network.elect("n1")
@@ -249,7 +249,7 @@ def test_a_save_of_an_older_vote_does_not_elect() -> None:
     assert node.state.votes == {"n1": True}
 
 
-def test_a_crash_before_the_save_takes_back_everything() -> None:
+def test_a_crash_before_the_save_loses_only_unconfirmed_state() -> None:
     """pitfall 2: nothing was confirmed, so nothing is lost."""
     network = in_role(Role.FOLLOWER, log=[1])
     node = network["n1"]
@@ -261,7 +261,7 @@ def test_a_crash_before_the_save_takes_back_everything() -> None:
     assert (node.state.hard_state, node.state.log.last_index) == (HardState(1), 1)
 
 
-def test_after_half_a_save_the_log_is_shorter() -> None:
+def test_a_restart_after_a_partial_save_finds_the_saved_prefix() -> None:
     """A torn write: only the first of three entries is saved."""
     network = in_role(Role.FOLLOWER)
     node = network["n1"]

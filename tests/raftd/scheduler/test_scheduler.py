@@ -33,7 +33,7 @@ async def test_calls_from_another_thread_are_made_in_their_order(scheduler: Sche
     assert made == list(range(1000))
 
 
-async def test_soon_is_after_all_that_came_together(scheduler: Scheduler) -> None:
+async def test_a_deferred_call_runs_after_all_events_of_its_turn(scheduler: Scheduler) -> None:
     made: list[str] = []
     done = trio.Event()
 
@@ -52,7 +52,9 @@ async def test_soon_is_after_all_that_came_together(scheduler: Scheduler) -> Non
     assert made == ["first", "second", "last"]
 
 
-async def test_soon_is_once_however_often_it_is_asked_for(scheduler: Scheduler) -> None:
+async def test_a_deferred_call_runs_once_however_often_it_is_requested(
+    scheduler: Scheduler,
+) -> None:
     made: list[int] = []
 
     def call() -> None:
@@ -216,7 +218,7 @@ async def _fail(
         partial(_fail, ask=lambda scheduler, _: scheduler.fail(OSError("broken"))),
     ],
 )
-async def test_an_unexpected_error_ends_the_node(fail: Callable[[Scheduler], object]) -> None:
+async def test_an_unexpected_error_stops_the_node(fail: Callable[[Scheduler], object]) -> None:
     with pytest.RaisesGroup(pytest.RaisesExc(OSError, match="broken"), flatten_subgroups=True):
         async with Scheduler().open() as scheduler:
             await fail(scheduler)  # type: ignore[misc]

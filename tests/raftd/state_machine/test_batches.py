@@ -74,7 +74,9 @@ USES = {
 
 @pytest.mark.parametrize("use", USES)
 @pytest.mark.parametrize("trouble", ["none", "interrupt", "full disk"])
-def test_each_use_sees_all_entries(state, tmp_path, monkeypatch, trouble, use):
+def test_every_use_of_the_state_sees_entries_that_sqlite_has_not_committed(
+    state, tmp_path, monkeypatch, trouble, use
+):
     if trouble == "interrupt":
         with monkeypatch.context() as patch:
             patch.setattr(pace, "_STEPS", 20)
@@ -92,14 +94,16 @@ def test_reads_go_on_while_the_disk_is_full(state, tmp_path):
     assert (*found, committed(tmp_path)) == (5, 5, 2)
 
 
-def test_after_a_kill_the_log_brings_the_rest(state, tmp_path):
+def test_after_a_kill_the_uncommitted_entries_are_applied_again_from_the_log(state, tmp_path):
     with closing(SqliteState(shutil.copytree(tmp_path / "state", tmp_path / "killed"))) as killed:
         assert (killed.last_applied, value(killed.read)) == (2, 2)
         apply_entries(killed, [entry(3), entry(4), entry(5)])
         assert summary(killed) == summary(state)
 
 
-def test_only_so_much_waits(state, tmp_path, monkeypatch):
+def test_sqlite_commits_when_the_waiting_entries_exceed_their_size_limit(
+    state, tmp_path, monkeypatch
+):
     monkeypatch.setattr(batches, "MAX_BYTES", 1)
     put(state)
     assert committed(tmp_path) == 5

@@ -73,7 +73,7 @@ def test_a_reader_that_needs_the_write_ahead_log_does_not_cause_one_checkpoint_a
     store.close()
 
 
-def test_entries_are_applied_beside_a_checkpoint(tmp_path: Path) -> None:
+def test_entries_are_applied_during_a_checkpoint(tmp_path: Path) -> None:
     store = SqliteState(tmp_path)
     fill(store, 5000)
     thread = threading.Thread(target=store.checkpoint, args=(False,))
@@ -88,7 +88,7 @@ def test_entries_are_applied_beside_a_checkpoint(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("failing", ["kv.db", "kv.db-wal"])
-def test_a_sync_that_fails_is_the_end_of_the_state(
+def test_a_failed_sync_deletes_the_state(
     failing: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """pitfall 65: what is left of it in memory looks durable to the next sync."""
@@ -106,7 +106,7 @@ def test_a_sync_that_fails_is_the_end_of_the_state(
     store.close()
 
 
-def test_a_snapshot_of_what_cannot_be_synced_does_not_count(
+def test_a_snapshot_fails_if_the_state_cannot_be_synced(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its pages came from memory, and the disk may never have had them."""
@@ -119,7 +119,7 @@ def test_a_snapshot_of_what_cannot_be_synced_does_not_count(
     store.close()
 
 
-def test_the_old_write_ahead_log_never_meets_a_new_state(
+def test_a_restore_durably_removes_the_old_write_ahead_log_first(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The old files are gone for good before another one has their name."""

@@ -45,7 +45,7 @@ def snapshot(tmp_path: Path) -> Path:
     return path
 
 
-def test_it_goes_on_after_a_restart(tmp_path: Path) -> None:
+def test_the_state_survives_a_restart(tmp_path: Path) -> None:
     store = SqliteState(tmp_path / "new" / "state")
     fill(store, 10)
     store.close()
@@ -87,7 +87,7 @@ def test_a_torn_write_ahead_log_gives_an_earlier_whole_state(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("where", [0, 0.01, 0.3, 0.5, 0.9, 0.999])
-def test_a_truncated_file_is_made_anew(
+def test_a_truncated_file_is_recreated(
     tmp_path: Path, where: float, caplog: pytest.LogCaptureFixture
 ) -> None:
     """pitfall 91"""
@@ -163,7 +163,7 @@ BROKEN_AT_ONCE = {name: make for name, make in NO_DATABASES.items() if name != "
 
 
 @pytest.mark.parametrize("make", BROKEN_AT_ONCE.values(), ids=BROKEN_AT_ONCE)
-def test_what_is_no_database_is_made_anew(
+def test_a_file_that_is_not_a_database_is_recreated(
     tmp_path: Path, make: Maker, caplog: pytest.LogCaptureFixture
 ) -> None:
     """pitfall 77"""
@@ -201,7 +201,9 @@ def test_another_format_is_refused_and_left_alone(tmp_path: Path, make: Maker) -
     assert file.read_bytes() == before
 
 
-def test_a_broken_page_is_found_by_a_check_and_made_anew_at_the_next_start(tmp_path: Path) -> None:
+def test_a_check_finds_a_corrupt_page_and_the_next_start_recreates_the_state(
+    tmp_path: Path,
+) -> None:
     """A start does not read the whole file."""
     broken_page(tmp_path / "kv.db")
     store = SqliteState(tmp_path)
@@ -216,7 +218,7 @@ def test_a_broken_page_is_found_by_a_check_and_made_anew_at_the_next_start(tmp_p
     store.close()
 
 
-def test_a_broken_page_that_a_read_meets_is_the_end_of_the_state(tmp_path: Path) -> None:
+def test_a_read_of_a_corrupt_page_discards_the_state(tmp_path: Path) -> None:
     broken_page(tmp_path / "kv.db")
     store = SqliteState(tmp_path)
     with pytest.raises(StateLost, match="the state is corrupt"):
@@ -226,7 +228,7 @@ def test_a_broken_page_that_a_read_meets_is_the_end_of_the_state(tmp_path: Path)
     assert not (tmp_path / "kv.db").exists()
 
 
-def test_a_broken_page_that_a_snapshot_meets_is_the_end_of_the_state(tmp_path: Path) -> None:
+def test_a_snapshot_of_a_corrupt_page_discards_the_state(tmp_path: Path) -> None:
     (tmp_path / "state").mkdir()
     broken_page(tmp_path / "state" / "kv.db")
     store = SqliteState(tmp_path / "state")
@@ -238,7 +240,7 @@ def test_a_broken_page_that_a_snapshot_meets_is_the_end_of_the_state(tmp_path: P
 
 
 @pytest.mark.parametrize("make", NO_DATABASES.values(), ids=NO_DATABASES)
-def test_what_is_no_snapshot_changes_nothing(tmp_path: Path, make: Maker) -> None:
+def test_restoring_an_invalid_snapshot_changes_nothing(tmp_path: Path, make: Maker) -> None:
     """pitfall 53, pitfall 61"""
     bad = tmp_path / "bad.snapshot"
     make(bad)
@@ -253,7 +255,7 @@ def test_what_is_no_snapshot_changes_nothing(tmp_path: Path, make: Maker) -> Non
     assert [path.name for path in (tmp_path / "state").iterdir()] == ["kv.db"]
 
 
-def test_no_file_is_no_snapshot(tmp_path: Path) -> None:
+def test_restoring_a_missing_file_or_a_directory_is_refused(tmp_path: Path) -> None:
     store = SqliteState(tmp_path / "state")
     for path in (tmp_path / "missing", tmp_path):
         with pytest.raises(ValueError, match="not a snapshot"):
@@ -299,7 +301,7 @@ def test_restore_replaces_everything(tmp_path: Path, snapshot: Path) -> None:
     assert contents(snapshot)[0] == 100, "the snapshot itself is left as it was"
 
 
-def test_restore_of_an_empty_state(tmp_path: Path) -> None:
+def test_restoring_an_empty_snapshot_empties_the_state(tmp_path: Path) -> None:
     store = SqliteState(tmp_path / "state")
     assert store.snapshot(tmp_path / "empty") == 0
     fill(store, 5)
@@ -347,7 +349,7 @@ class Interrupted(SqliteState):
         raise NotImplementedError
 
 
-def test_applying_during_a_snapshot(tmp_path: Path) -> None:
+def test_entries_that_are_applied_during_a_snapshot_are_not_in_it(tmp_path: Path) -> None:
     """pitfall 62: the snapshot is the state at its start, and the writer is not held up."""
 
     class Writing(Interrupted):
@@ -382,7 +384,9 @@ def test_closing_during_a_snapshot(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_readers_meet_either_state_while_it_is_restored(tmp_path: Path, snapshot: Path) -> None:
+def test_during_a_restore_readers_see_the_old_or_the_new_state(
+    tmp_path: Path, snapshot: Path
+) -> None:
     store = SqliteState(tmp_path / "state")
     fill(store, 300)
     stop = threading.Event()

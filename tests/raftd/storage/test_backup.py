@@ -87,7 +87,7 @@ def test_every_flipped_byte_is_found(file: Path) -> None:
         data[offset] ^= 1
 
 
-def test_every_shorter_file_is_found(file: Path) -> None:
+def test_every_truncation_is_detected(file: Path) -> None:
     data = file.read_bytes()
     for size in [*range(0, len(data), 997), *range(len(data) - 30, len(data))]:
         file.write_bytes(data[:size])
@@ -109,7 +109,7 @@ def test_an_abandoned_backup_leaves_no_file(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_other_bytes_than_described_are_refused(tmp_path: Path) -> None:
+def test_data_that_does_not_match_its_checksum_is_refused(tmp_path: Path) -> None:
     writer = backup.Writer(tmp_path / "backup")
     writer.write(b"other bytes")
     with pytest.raises(InvalidBackup, match="SHA-256"):

@@ -135,7 +135,7 @@ class Workload:
         return disk
 
 
-def test_crashes_while_a_node_is_created_and_saves_entries() -> None:
+def test_saved_data_survives_crashes_during_creation_and_the_first_saves() -> None:
     """The log gets a second segment (pitfalls 1, 2, 3, 64, 68, 69, 71)."""
     work = Workload(1)
     work.save(HardState(1, "a"), [entry(1)])
@@ -150,7 +150,7 @@ def test_crashes_while_a_node_is_created_and_saves_entries() -> None:
     assert work.second_cuts > 30
 
 
-def test_crashes_between_the_parts_of_a_write() -> None:
+def test_saved_data_survives_crashes_between_the_parts_of_a_write() -> None:
     """The process is killed between two parts (pitfall 75)."""
     work = Workload(2, max_write=700)
     work.save(HardState(1, "a"), [entry(1)])
@@ -159,7 +159,7 @@ def test_crashes_between_the_parts_of_a_write() -> None:
     assert work.cuts > 60
 
 
-def test_crashes_while_entries_are_replaced_and_the_disk_is_closed() -> None:
+def test_saved_data_survives_crashes_while_entries_are_replaced_or_the_disk_is_closed() -> None:
     """This includes a spare segment and a batch that is larger than a segment."""
     work = Workload(3)
     work.save(HardState(1, "a"), entries(1, 4, 1, 400))
@@ -175,7 +175,7 @@ def test_crashes_while_entries_are_replaced_and_the_disk_is_closed() -> None:
     assert len(work.disk.segments()) == 3
 
 
-def test_crashes_while_an_own_snapshot_is_adopted() -> None:
+def test_saved_data_survives_crashes_while_a_local_snapshot_is_adopted() -> None:
     """Old segments are deleted, and the log continues (pitfalls 51, 57)."""
     work = Workload(4)
     work.save(HardState(1, "a"), entries(1, 3, 1, 900))
@@ -193,7 +193,7 @@ def test_crashes_while_an_own_snapshot_is_adopted() -> None:
 
 
 @pytest.mark.long
-def test_crashes_while_a_snapshot_from_the_leader_is_installed() -> None:
+def test_saved_data_survives_crashes_while_the_leaders_snapshot_is_installed() -> None:
     """Every crash leaves the old state or the new one (pitfalls 50, 51, 52, 54)."""
     work = Workload(5)
     work.save(HardState(1, "a"), entries(1, 3, 1, 900))

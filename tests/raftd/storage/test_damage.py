@@ -172,7 +172,9 @@ def test_every_flipped_byte_of_the_small_files_is_found_or_harmless(killed: Spec
 
 
 @pytest.mark.parametrize("life", ["killed", "clean"])
-def test_a_start_refuses_flipped_bytes(life: str, request: pytest.FixtureRequest) -> None:
+def test_a_start_with_a_flipped_byte_is_refused_or_finds_the_same_data(
+    life: str, request: pytest.FixtureRequest
+) -> None:
     """This uses Disk.open and flips some bytes of every file."""
     specimen: Specimen = request.getfixturevalue(life)
     for path, inode in specimen.files.seen.items():
@@ -185,7 +187,7 @@ def test_a_start_refuses_flipped_bytes(life: str, request: pytest.FixtureRequest
                     assert view(found) == specimen.view, (path, offset)
 
 
-def test_a_segment_that_was_cut_is_torn_or_damaged(killed: Specimen) -> None:
+def test_a_truncated_segment_is_recovered_only_if_it_is_the_newest(killed: Specimen) -> None:
     """The newest segment is torn, any other is damaged (pitfalls 69, 70, 72)."""
     for path in (killed.first, killed.last):
         whole = killed.content(path)
@@ -205,7 +207,7 @@ def test_a_segment_that_was_cut_is_torn_or_damaged(killed: Specimen) -> None:
         assert len(seen) == (0 if path == killed.first else 5)
 
 
-def test_the_log_continues_after_its_last_frame_was_cut(killed: Specimen) -> None:
+def test_the_log_continues_after_its_last_frame_was_truncated(killed: Specimen) -> None:
     """Only the last write is lost, and the file has its full size again (pitfall 69)."""
     whole = killed.content(killed.last)
     end = killed.recover().segments[-1].used
@@ -237,7 +239,7 @@ def test_a_segment_that_ends_in_zeros_is_torn(killed: Specimen) -> None:
                 assert min(abs(size - edge) for edge in edges) <= 32, size
 
 
-def test_after_a_clean_end_a_shorter_log_is_refused(clean: Specimen) -> None:
+def test_after_a_clean_shutdown_a_shorter_log_is_refused(clean: Specimen) -> None:
     """The log is cut or zeroed at every byte."""
     whole = clean.content(clean.last)
     end = clean.recover().segments[-1].used
@@ -265,7 +267,7 @@ def test_a_missing_sector_is_torn_only_in_the_last_frame(killed: Specimen) -> No
             assert (error is None) == (low >= start), sector
 
 
-def test_two_broken_frames_are_damage(killed: Specimen) -> None:
+def test_an_incomplete_frame_with_data_after_it_is_corruption(killed: Specimen) -> None:
     """A frame with another one after it was acknowledged, so it cannot be a torn write."""
     whole = killed.content(killed.last)
     end = frame_ends(whole)[-1]
@@ -317,7 +319,7 @@ def frame_ends(content: bytes | bytearray) -> list[int]:
     return ends
 
 
-def test_an_error_says_where_the_damage_is_and_what_to_do(killed: Specimen) -> None:
+def test_an_error_says_where_the_corruption_is_and_what_to_do(killed: Specimen) -> None:
     """It has file, byte and range of indexes (pitfall 70)."""
     content = killed.content(killed.first)
     content[700] ^= 4

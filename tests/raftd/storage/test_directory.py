@@ -175,7 +175,7 @@ def test_a_directory_without_its_identity_is_refused() -> None:
         open_disk(files)
 
 
-def test_files_of_others_are_not_changed() -> None:
+def test_unrelated_files_in_the_directory_are_kept() -> None:
     files = SimulatedFiles()
     files.mkdir(DATA)
     files.put(DATA / "raftd.toml", b"name")

@@ -162,7 +162,7 @@ def test_without_space_for_a_new_segment_nothing_changes() -> None:
 
 
 @pytest.mark.parametrize("taken", [0, 1, 31, 32, 33, 700, 1100])
-def test_without_space_for_a_whole_frame_its_part_is_erased(taken: int) -> None:
+def test_a_partly_written_frame_is_erased_when_the_disk_is_full(taken: int) -> None:
     """This happens on file systems that copy on write."""
 
     class ZerosTakeNoSpace(SimulatedFiles):
@@ -192,7 +192,7 @@ def test_without_space_for_a_whole_frame_its_part_is_erased(taken: int) -> None:
 
 
 @pytest.mark.parametrize("taken_back", range(0, 640, 7))
-def test_without_space_to_erase_a_frame_the_next_save_does_it(taken_back: int) -> None:
+def test_the_next_save_erases_a_partial_frame_that_a_full_disk_has_left(taken_back: int) -> None:
     """On some file systems, overwriting takes space. This raises DiskFull at every byte of the
     erasure. A crash then leaves a torn write."""
     files = SimulatedFiles()
@@ -211,7 +211,7 @@ def test_without_space_to_erase_a_frame_the_next_save_does_it(taken_back: int) -
 
 
 @pytest.mark.parametrize("still_full", [False, True])
-def test_a_clean_end_erases_an_incomplete_frame_first(still_full: bool) -> None:
+def test_a_clean_shutdown_erases_an_incomplete_frame_first(still_full: bool) -> None:
     """With a torn write, a closed directory would never open again (pitfall 67)."""
     files = SimulatedFiles()
     disk = open_disk(files)
@@ -282,7 +282,7 @@ def test_a_closed_disk_cannot_be_used() -> None:
     assert not open_disk(files).was_clean
 
 
-def test_a_full_disk_is_closed_without_a_note() -> None:
+def test_closing_a_full_disk_releases_its_files_and_records_no_clean_shutdown() -> None:
     files, disk = node()
     files.capacity = files.used()
     with pytest.raises(DiskFull):

@@ -51,7 +51,7 @@ def test_a_document_that_is_replaced_during_a_read_is_not_corrupt(tmp_path, afte
     assert document.read(REAL_FILES, path, "thing", Thing) == Thing(number)
 
 
-def test_every_changed_bit_and_every_cut_is_noticed() -> None:
+def test_every_flipped_bit_and_every_truncation_is_noticed() -> None:
     content = document.encode("thing", msgspec.json.encode(Thing(12345, b"abc")))
     for offset in range(len(content)):
         for bit in range(8):
@@ -65,7 +65,7 @@ def test_every_changed_bit_and_every_cut_is_noticed() -> None:
         read(files_with(content + b"\n"))
 
 
-def test_a_newer_version_is_not_reported_as_damage() -> None:
+def test_a_newer_version_is_not_reported_as_corruption() -> None:
     content = document.encode("thing", b'{"something":"else"}', version=9)
     with pytest.raises(DirectoryMismatch, match="format version 9 is newer"):
         read(files_with(content))

@@ -92,7 +92,7 @@ def test_settling_writes_both_slots_durably() -> None:
 
 
 @pytest.mark.parametrize("size", [0, 100, 511])
-def test_no_valid_slot_is_damage_not_term_0(size: int) -> None:
+def test_a_file_without_a_valid_slot_is_corrupt_and_not_term_0(size: int) -> None:
     """pitfall 1"""
     files, _ = created()
     files.seen[PATH] = Inode(bytes(files.seen[PATH].content[:size]))
@@ -131,7 +131,7 @@ def test_a_full_disk_leaves_the_old_state() -> None:
     assert HardStateFile(files, PATH).value == HardState(2, None)
 
 
-def test_a_newer_version_is_not_reported_as_damage() -> None:
+def test_a_newer_version_is_not_reported_as_corruption() -> None:
     files, _ = created()
     slot = bytearray(form.encode(9, HardState(4)))
     slot[8] = 2

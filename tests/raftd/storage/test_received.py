@@ -75,7 +75,7 @@ def test_only_the_next_piece_is_accepted(
     assert not left_over(files)
 
 
-def test_a_damaged_snapshot_must_be_sent_again(
+def test_a_corrupt_snapshot_must_be_sent_again(
     files: SimulatedFiles, received: Received, verified: Verified
 ) -> None:
     received.write(snapshot(), 0, b"x" * 1000)

@@ -80,7 +80,7 @@ def test_three_segments_are_one_log() -> None:
 
 
 @pytest.mark.parametrize("number", [0, 1, 2])
-def test_a_missing_segment_is_damage(number: int) -> None:
+def test_a_missing_segment_is_corruption(number: int) -> None:
     """pitfall 71"""
     files = three_segments()
     files.unlink(segments(files)[number])
@@ -94,7 +94,7 @@ def test_a_missing_segment_is_damage(number: int) -> None:
         assert (error.first_index, error.last_index) == (1, 6)
 
 
-def test_a_log_without_segments_is_damage() -> None:
+def test_a_log_without_segments_is_corrupt() -> None:
     files = node_with(entries(1, 3))
     files.unlink(segments(files)[0])
     refused(files, "has no segment")
@@ -102,7 +102,7 @@ def test_a_log_without_segments_is_damage() -> None:
     refused(files.killed(), "the log is missing")
 
 
-def test_names_that_do_not_match_the_headers_are_damage() -> None:
+def test_names_that_do_not_match_the_headers_are_corruption() -> None:
     """pitfall 71"""
     files = three_segments()
     first = segments(files)[0]
@@ -161,7 +161,7 @@ def test_an_empty_newest_segment_is_removed_if_the_previous_one_is_unsealed(cont
     assert open_disk(files.killed()).last_index == 6
 
 
-def test_an_unsealed_segment_before_one_with_entries_is_damage() -> None:
+def test_an_unsealed_segment_before_one_with_entries_is_corrupt() -> None:
     files = node_with(entries(1, 3))
     header = Header(CLUSTER, 2, 4, SEGMENT, b"saltsalt")
     leave_newest(files, raw_segment(header, entries(4, 5)))
@@ -202,7 +202,9 @@ def test_the_seal_and_the_next_header_must_agree() -> None:
         ([[entry(1), entry(3)]], "expected entry 2, found entry 3"),
     ],
 )
-def test_frames_in_an_impossible_order_are_damage(frames: list[list[Entry]], match: str) -> None:
+def test_frames_in_an_impossible_order_are_corruption(
+    frames: list[list[Entry]], match: str
+) -> None:
     """Each frame by itself is valid."""
     files = node_with([entry(1, 9)])
     [path] = segments(files)
@@ -211,7 +213,7 @@ def test_frames_in_an_impossible_order_are_damage(frames: list[list[Entry]], mat
     refused(files, match)
 
 
-def test_impossible_records_are_damage() -> None:
+def test_invalid_records_in_a_valid_frame_are_refused() -> None:
     def with_record(record: bytes) -> SimulatedFiles:
         files = node_with([entry(1)])
         header = Header(CLUSTER, 1, 1, SEGMENT, b"saltsalt")
@@ -233,7 +235,7 @@ def test_impossible_records_are_damage() -> None:
     refused(with_record(good + b"more"), "entries do not match its header")
 
 
-def test_a_file_that_is_longer_than_its_header_says_is_damage() -> None:
+def test_a_file_that_is_longer_than_its_header_says_is_corrupt() -> None:
     files = node_with(entries(1, 3))
     files.seen[segments(files)[0]].content.extend(b"more")
     refused(files, "4100 bytes, but its header says 4096")
@@ -263,7 +265,7 @@ def test_recovery_returns_configurations_and_terms() -> None:
     assert open_disk(files.killed()).recovered.configurations == ()
 
 
-def test_entries_may_replace_some_of_a_deleted_segment() -> None:
+def test_entries_that_replaced_part_of_a_deleted_segment_are_recovered() -> None:
     """They were replaced before the segment was deleted (pitfall 57)."""
     files = SimulatedFiles()
     disk = open_disk(files)
@@ -304,7 +306,7 @@ def disk_with_snapshot(files: SimulatedFiles, index: int, term: int) -> Disk:
     return disk
 
 
-def test_a_snapshot_beyond_the_log_restarts_it() -> None:
+def test_the_log_restarts_after_a_snapshot_that_it_does_not_contain() -> None:
     """A crash came after the snapshot was durable and before the restart (pitfalls 51, 52)."""
     for index, term in ((50, 3), (3, 2)):
         files = node_with(entries(1, 6, 1))
@@ -317,7 +319,7 @@ def test_a_snapshot_beyond_the_log_restarts_it() -> None:
         assert again.last_index >= index
 
 
-def test_a_lower_term_after_the_snapshot_is_damage() -> None:
+def test_a_lower_term_after_the_snapshot_is_corruption() -> None:
     files = node_with(entries(1, 6, 1))
     disk = open_disk(files)
     path = disk.snapshot_path()

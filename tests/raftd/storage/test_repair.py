@@ -77,7 +77,7 @@ def repair(path: Path) -> Plan:
     return plan
 
 
-def test_an_undamaged_directory_needs_no_repair(tmp_path: Path) -> None:
+def test_an_intact_directory_needs_no_repair(tmp_path: Path) -> None:
     make(tmp_path, snapshot=45)
     assert plan_of(tmp_path).steps == ()
 
@@ -97,7 +97,7 @@ def test_a_torn_last_write_is_removed_without_loss(tmp_path: Path) -> None:
     assert open_disk(WithoutSync(), tmp_path).last_index == LAST
 
 
-def test_damage_before_the_snapshots_end_loses_nothing(tmp_path: Path) -> None:
+def test_corruption_of_entries_that_the_snapshot_covers_loses_nothing(tmp_path: Path) -> None:
     make(tmp_path, snapshot=75)
     before = open_disk(WithoutSync(), tmp_path)
     expected = view(before)
@@ -148,7 +148,7 @@ def test_a_missing_last_segment_is_a_loss(tmp_path: Path) -> None:
     assert repair(tmp_path).lost == (first, LAST)
 
 
-def test_a_damaged_snapshot_is_removed_if_the_log_has_all_entries(tmp_path: Path) -> None:
+def test_a_corrupt_snapshot_is_removed_if_the_log_has_all_entries(tmp_path: Path) -> None:
     """pitfall 53, pitfall 61."""
     make(tmp_path, snapshot=45)
     flip(next((tmp_path / "snapshots").glob("*.snap")), 11)
@@ -159,7 +159,7 @@ def test_a_damaged_snapshot_is_removed_if_the_log_has_all_entries(tmp_path: Path
     assert [each.index for each in disk.recovered.tail] == list(range(1, LAST + 1))
 
 
-def test_a_damaged_snapshot_is_kept_if_the_log_begins_after_it(tmp_path: Path) -> None:
+def test_a_corrupt_snapshot_is_irreparable_if_the_log_begins_after_it(tmp_path: Path) -> None:
     """pitfall 53: there must be no gap."""
     make(tmp_path, snapshot=75, compact=True)
     flip(next((tmp_path / "snapshots").glob("*.snap")), 11)
@@ -167,7 +167,7 @@ def test_a_damaged_snapshot_is_kept_if_the_log_begins_after_it(tmp_path: Path) -
         plan_of(tmp_path)
 
 
-def test_a_damaged_snapshot_is_a_loss_if_the_log_ends_before_it(tmp_path: Path) -> None:
+def test_a_corrupt_snapshot_is_a_loss_if_the_log_ends_before_it(tmp_path: Path) -> None:
     """pitfall 53: a crash came after a snapshot from the leader, before the log's restart."""
     make(tmp_path)
     disk = open_disk(WithoutSync(), tmp_path)
@@ -181,14 +181,14 @@ def test_a_damaged_snapshot_is_a_loss_if_the_log_ends_before_it(tmp_path: Path) 
 
 
 @pytest.mark.parametrize("name", ["node-id", "peers"])
-def test_a_damaged_identity_cannot_be_repaired(tmp_path: Path, name: str) -> None:
+def test_a_corrupt_identity_cannot_be_repaired(tmp_path: Path, name: str) -> None:
     make(tmp_path)
     flip(tmp_path / name, 30)
     with pytest.raises(Irreparable, match=name):
         plan_of(tmp_path)
 
 
-def test_a_damaged_vote_cannot_be_repaired(tmp_path: Path) -> None:
+def test_a_corrupt_vote_cannot_be_repaired(tmp_path: Path) -> None:
     """pitfall 1: a node without its term and vote could vote twice."""
     make(tmp_path)
     for offset in SLOT_OFFSETS:
@@ -197,7 +197,9 @@ def test_a_damaged_vote_cannot_be_repaired(tmp_path: Path) -> None:
         plan_of(tmp_path)
 
 
-def test_a_vote_that_is_older_than_the_last_clean_end_cannot_be_repaired(tmp_path: Path) -> None:
+def test_a_vote_that_is_older_than_the_last_clean_shutdown_cannot_be_repaired(
+    tmp_path: Path,
+) -> None:
     make(tmp_path)
     kept = (tmp_path / "hard-state").read_bytes()
     disk = open_disk(WithoutSync(), tmp_path)
@@ -228,7 +230,7 @@ def test_an_empty_directory_is_refused(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("snapshot", "compact"), [(0, False), (45, False), (75, True)])
 @pytest.mark.long
-def test_a_repair_of_any_flipped_byte_tells_the_truth(
+def test_a_repair_of_any_flipped_byte_reports_its_loss_correctly(
     tmp_path: Path, snapshot: int, compact: bool
 ) -> None:
     """If the plan says that nothing is lost, that is true. Other damage gives a clear error."""

@@ -70,7 +70,7 @@ def piece(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> in
     return size
 
 
-def test_an_empty_segment() -> None:
+def test_an_empty_segment_ends_after_its_header() -> None:
     scan = Content().scan()
     assert (scan.end, scan.last, scan.torn, scan.seal, scan.missing) == (
         SECTOR,
@@ -160,7 +160,7 @@ def test_a_file_that_ends_inside_a_frame_is_torn() -> None:
         assert scan.torn == (Torn(scan.end, size) if size > scan.end else None)
 
 
-def test_any_flipped_bit_of_the_last_frame_is_damage() -> None:
+def test_any_flipped_bit_of_the_last_frame_is_corruption() -> None:
     """pitfall 70"""
     content = Content().frame(10).frame(150)
     for bit in range(content.starts[1] * 8, content.end * 8):
@@ -169,7 +169,7 @@ def test_any_flipped_bit_of_the_last_frame_is_damage() -> None:
         content.data[bit // 8] ^= 1 << bit % 8
 
 
-def test_a_broken_frame_before_another_one_is_damage() -> None:
+def test_an_incomplete_frame_before_another_one_is_corruption() -> None:
     content = Content().frame(10).frame(2000).frame(10)
     whole = bytes(content.data)
     start = content.starts[1]
@@ -181,7 +181,7 @@ def test_a_broken_frame_before_another_one_is_damage() -> None:
     assert f"there is one at byte {content.starts[2]}" in content.damage()
 
 
-def test_a_header_of_zeros_in_a_sector_with_data_is_damage() -> None:
+def test_a_header_of_zeros_in_a_sector_with_data_is_corruption() -> None:
     content = Content().frame(10).frame(100)
     content.zero(content.starts[1], content.starts[1] + FRAME_HEADER)
     assert "its sector is not" in content.damage()
@@ -194,7 +194,7 @@ def test_old_or_moved_frames_are_not_accepted() -> None:
     assert "frame's header is wrong" in content.damage()
 
 
-def test_an_impossible_length_is_damage() -> None:
+def test_an_impossible_length_is_corruption() -> None:
     """The header's checksum is right, but its length is wrong (pitfall 74)."""
     content = Content().frame(10)
     header = form._frame_header(SALT, SECTOR, 0, 2**32 - 1, 1, 0, 1)
@@ -204,7 +204,7 @@ def test_an_impossible_length_is_damage() -> None:
     assert "10 bytes" in content.damage()
 
 
-def test_random_bytes_are_damage_or_a_torn_write_never_an_exception() -> None:
+def test_random_bytes_are_corruption_or_a_torn_write_and_raise_no_other_error() -> None:
     """pitfall 77"""
     dice = Random(1)
     for _ in range(300):

@@ -16,7 +16,7 @@ from tests.raftd.storage.simulation import SimulatedFiles
 HEADER = Header(bytes(range(16)), 7, 123, 8192, b"saltsalt")
 
 
-def test_header_round_trip() -> None:
+def test_a_header_is_decoded_as_it_was_encoded() -> None:
     for header in (HEADER, msgspec.structs.replace(HEADER, restart=True)):
         sector = header.encode()
         assert len(sector) == SECTOR

@@ -124,7 +124,7 @@ def test_installing_a_snapshot_that_the_log_does_not_contain_restarts_the_log(
     assert again.recovered.term_runs == ((index + 1, 9),)
 
 
-def test_a_start_refuses_a_damaged_snapshot_even_if_there_is_an_older_one() -> None:
+def test_a_start_refuses_a_corrupt_snapshot_even_if_there_is_an_older_one() -> None:
     """pitfalls 53 and 61"""
     files, disk = node()
     disk.adopt_snapshot(put(files, disk, b"old state"), metadata(4))

@@ -133,7 +133,7 @@ def test_replaced_entries_cannot_be_read() -> None:
         disk.read(6, 9, 100)
 
 
-def test_reading_is_bounded_but_gives_at_least_one() -> None:
+def test_a_read_obeys_its_size_limit_but_returns_at_least_one_entry() -> None:
     _, disk = disk_with(*[[entry(index)] for index in range(1, 31)])
     size = 133
     assert indexes(disk.read(5, 30, 0)) == [5]
@@ -150,7 +150,9 @@ def test_reading_is_bounded_but_gives_at_least_one() -> None:
 
 @settings(max_examples=30)
 @given(st.lists(st.integers(0, 1500), min_size=1, max_size=25), st.data())
-def test_reading_any_range(sizes: list[int], data: st.DataObject) -> None:
+def test_a_read_of_any_range_returns_the_entries_that_fit(
+    sizes: list[int], data: st.DataObject
+) -> None:
     new = [entry(index, 1, size) for index, size in enumerate(sizes, 1)]
     saves, rest = [], new
     while rest:
@@ -171,7 +173,7 @@ def test_reading_any_range(sizes: list[int], data: st.DataObject) -> None:
     assert disk.read(first, last, 1 << 30) == new[first - 1 : last]
 
 
-def test_damage_is_found_when_entries_are_read() -> None:
+def test_corruption_is_found_when_entries_are_read() -> None:
     """The disk remains usable (pitfall 34)."""
     files, disk = disk_with(entries(1, 3))
     path = DATA / "wal" / disk.segments()[0].file
@@ -191,7 +193,7 @@ def test_damage_is_found_when_entries_are_read() -> None:
         disk.read(2, 2, 1000)
 
 
-def test_segments_are_described() -> None:
+def test_each_segment_reports_its_live_indexes_terms_and_size() -> None:
     _, disk = disk_with(entries(1, 3, 1, 900))
     disk.save(HardState(2), entries(4, 5, 2, 900))
     disk.save(HardState(3), entries(3, 3, 3, 900))

@@ -29,7 +29,7 @@ async def test_a_call_returns_its_answer() -> None:
         assert await client.call("a", bytes(range(256)), 5) == b"answer to " + bytes(range(256))
 
 
-async def test_both_ways_between_two_transports() -> None:
+async def test_two_transports_can_call_each_other() -> None:
     async with transport(echo) as one, transport(echo) as two:
         one.set_peer("two", two.address)
         two.set_peer("one", one.address)
@@ -37,7 +37,9 @@ async def test_both_ways_between_two_transports() -> None:
         assert await eventually(lambda: two.call("one", b"y", 5)) == b"answer to y"
 
 
-async def test_the_largest_message_and_one_byte_more(caplog: pytest.LogCaptureFixture) -> None:
+async def test_messages_are_accepted_exactly_up_to_the_size_limit(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     """pitfall 73"""
     wanted = MAX_BYTES
     handled = 0
@@ -255,7 +257,7 @@ async def test_an_unknown_peer_is_unreachable() -> None:
 @pytest.mark.parametrize(
     "address", ["", "nonsense", "tcp://", "tcp://127.0.0.1", "ipc:", "tcp://[::1:5", "http://a:1"]
 )
-async def test_an_address_that_makes_no_sense_is_unreachable(address: str) -> None:
+async def test_an_invalid_address_is_unreachable(address: str) -> None:
     async with caller() as client:
         client.set_peer("b", address)
         with pytest.raises(Unreachable, match="invalid address") as caught:
@@ -290,7 +292,7 @@ async def test_a_call_to_a_peer_that_cannot_be_reached_fails_at_once(address: st
         assert address in str(caught.value)
 
 
-async def test_an_address_in_use_is_said_to_be(scheduler: Scheduler) -> None:
+async def test_an_address_in_use_is_reported(scheduler: Scheduler) -> None:
     async with transport(echo) as server:
         second = Transport(scheduler, server.address, max_message_bytes=100)
         with pytest.raises(AddressInUse, match="in use by another program"):
@@ -307,12 +309,14 @@ async def test_an_address_in_use_is_said_to_be(scheduler: Scheduler) -> None:
     "address",
     ["ipc:///no/such/directory", "nonsense", "tcp://[::1:5"],
 )
-async def test_what_cannot_be_listened_on_is_said(scheduler: Scheduler, address: str) -> None:
+async def test_an_address_that_cannot_be_listened_on_is_reported(
+    scheduler: Scheduler, address: str
+) -> None:
     with pytest.raises(CannotListen, match="cannot listen on"):
         await Transport(scheduler, address, max_message_bytes=100).serve(unanswered)
 
 
-async def test_the_same_address_again_right_after_a_restart() -> None:
+async def test_an_address_can_be_reused_immediately_after_a_restart() -> None:
     async with transport(echo) as server, caller() as client:
         client.set_peer("a", server.address)
         await eventually(lambda: client.call("a", b"x", 5))

@@ -44,7 +44,7 @@ async def test_a_caller_that_does_not_finish_the_handshake_is_disconnected(monke
         assert link.is_open
 
 
-async def test_who_finishes_the_handshake_may_be_silent(mock_clock):
+async def test_a_caller_that_has_finished_the_handshake_may_be_silent(mock_clock):
     mock_clock.rate = 1
     async with pair() as (_, b):
         mock_clock.jump(1000)

@@ -56,7 +56,7 @@ async def test_hostile_bytes_do_not_disturb_other_connections(data: bytes) -> No
 @pytest.mark.parametrize(
     "name", ["another protocol", "no request id", "too large", "far too large"]
 )
-async def test_who_breaks_the_protocol_is_disconnected(name: str) -> None:
+async def test_a_client_that_breaks_the_protocol_is_disconnected(name: str) -> None:
     """pitfall 74"""
     with trio.fail_after(20):
         async with served() as (_, _, port), await connect(port) as stream:
@@ -64,7 +64,7 @@ async def test_who_breaks_the_protocol_is_disconnected(name: str) -> None:
             await until_closed(stream)
 
 
-async def test_requests_without_waiting_for_answers() -> None:
+async def test_pipelined_requests_all_get_responses() -> None:
     async with served() as (_, client, port), await connect(port) as stream:
         await stream.send_all(
             REQ_HELLO + b"".join(frame(b"%d" % number, number) for number in range(500))
@@ -91,7 +91,7 @@ async def test_a_client_that_never_reads_its_responses_is_disconnected(
             assert await client.call("a", b"x", 5) == b"x"
 
 
-async def test_a_thousand_connections_that_say_nothing() -> None:
+async def test_a_thousand_silent_connections_do_not_block_calls() -> None:
     async with served() as (_, client, port), AsyncExitStack() as stack:
         for _ in range(1000):
             await stack.enter_async_context(await connect(port))
@@ -99,7 +99,7 @@ async def test_a_thousand_connections_that_say_nothing() -> None:
             assert await client.call("a", b"x", 5) == b"x"
 
 
-async def test_the_longest_silent_connection_goes_when_there_are_too_many(
+async def test_the_longest_silent_connection_is_closed_when_there_are_too_many(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     with trio.fail_after(60):
@@ -135,7 +135,7 @@ async def test_connections_that_come_and_go_leave_nothing_behind() -> None:
                     await trio.sleep(0.001)
 
 
-async def test_a_peer_that_answers_garbage() -> None:
+async def test_a_peer_that_responds_with_garbage_is_unreachable() -> None:
     """pitfall 77"""
 
     async def garbage(stream: trio.SocketStream) -> None:

@@ -174,7 +174,7 @@ async def test_with_tls_a_node_listens_everywhere_until_it_knows_its_address(nam
         assert listens(server, "127.0.0.3")
 
 
-async def test_without_tls_a_node_names_the_cause_instead(names, caplog):
+async def test_without_tls_a_node_reports_why_its_name_gives_no_usable_address(names, caplog):
     async with node("tcp://a:0") as server:
         assert "cannot resolve the name a" in server.warning
         names["a"] = ["127.0.1.1"]

@@ -109,7 +109,7 @@ async def test_small_requests_do_not_wait_behind_large_ones() -> None:
         assert not client._secondary
 
 
-async def test_without_a_second_connection_others_wait() -> None:
+async def test_without_a_second_connection_small_requests_share_the_first() -> None:
     async with transport(brief) as server, proxy(port_of(server)) as between, caller() as client:
         client.set_peer("a", between.address)
         await eventually(lambda: client.call("a", b"x", 5))

@@ -89,7 +89,9 @@ async def test_members_can_call_each_other(place: Path) -> None:
     [("foreign", "node1"), (".", "node2")],
     ids=["of another authority", "another member"],
 )
-async def test_who_is_dialled_has_to_be_the_member(place: Path, directory: str, name: str) -> None:
+async def test_a_server_without_the_expected_members_certificate_gets_no_request(
+    place: Path, directory: str, name: str
+) -> None:
     """The node that answers has the certificate `name` in `directory`. The caller expects node1."""
     echo = Echo()
     async with (
@@ -100,7 +102,7 @@ async def test_who_is_dialled_has_to_be_the_member(place: Path, directory: str, 
         assert echo.heard == []
 
 
-async def test_who_dials_needs_a_certificate_of_the_authority(place: Path) -> None:
+async def test_a_caller_needs_a_certificate_of_the_authority(place: Path) -> None:
     echo = Echo()
     own = of(place, "node1")
     foreign = of(place / "foreign", "node2")
@@ -122,7 +124,7 @@ async def test_who_dials_needs_a_certificate_of_the_authority(place: Path) -> No
             assert await eventually(lambda: client.call("node1", b"x", 5)) == b"x"
 
 
-async def test_what_is_not_encrypted_is_not_heard(place: Path) -> None:
+async def test_unencrypted_requests_reach_no_handler(place: Path) -> None:
     echo = Echo()
     async with (
         transport(echo, LISTEN, credentials=of(place, "node1"), connections=8) as server,
@@ -280,7 +282,7 @@ async def test_the_reason_for_a_failed_connection_is_reported(place: Path) -> No
         assert why.startswith("it does not use TLS (")
 
 
-async def test_a_certificate_that_is_out_of_its_time_is_warned_of_until_somebody_trusts_it(
+async def test_a_certificate_outside_its_validity_causes_a_warning_until_a_peer_trusts_it(
     place: Path,
 ) -> None:
     """The clock of the host may have been wrong when the node started."""

@@ -89,7 +89,7 @@ async def test_a_member_cannot_answer_for_another():
         assert (await trouble(a, "c", b.address)).endswith("it was issued for 'b', not for 'c'")
 
 
-async def test_a_certificate_that_python_cannot_decode_ends_no_node():
+async def test_a_certificate_that_python_cannot_decode_does_not_stop_the_node():
     key = key_of("b", more="-addext subjectAltName=DER:30038201e4")  # a host name in Latin-1
     async with member("a", Trust({key.certificate: "b"})) as a, member("b", listing("a")) as b:
         b.use_key(key)

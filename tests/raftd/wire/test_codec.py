@@ -395,7 +395,7 @@ def test_another_version_is_refused_with_its_number() -> None:
             codec.decode(bytes(data[:5]))
 
 
-def test_another_protocol_is_recognised() -> None:
+def test_another_protocol_is_recognized() -> None:
     with pytest.raises(DecodeError, match="not a message between raftd nodes"):
         codec.decode(b"GET / HTTP/1.1\r\n\r\n")
 

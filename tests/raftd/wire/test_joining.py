@@ -37,7 +37,7 @@ def test_a_token_survives_a_line_break(invitation, place):
 
 
 @given(INVITATIONS, st.integers(0, 200), st.integers(0, 200), st.text(max_size=2))
-def test_a_damaged_token_is_never_another_one(invitation, place, lost, added):
+def test_a_corrupt_token_is_never_read_as_another_token(invitation, place, lost, added):
     text = joining.write_token(invitation)
     with suppress(DecodeError):
         assert joining.read_token(text[:place] + added + text[place + lost :]) == invitation
@@ -80,5 +80,5 @@ def test_a_request_has_valid_fields_or_is_none(field, value):
 
 
 @given(st.binary() | st.just(b"\x81\xa1x" + b"\x91" * 4090))
-def test_other_bytes_are_no_request(data):
+def test_arbitrary_bytes_are_not_a_request(data):
     assert joining.decode(data) is None

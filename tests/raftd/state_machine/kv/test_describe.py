@@ -63,7 +63,7 @@ from raftd.state_machine.sqlite import SqliteState
         ),
     ],
 )
-def test_commands(command: commands.Command, words: str) -> None:
+def test_each_command_is_described_in_words(command: commands.Command, words: str) -> None:
     assert in_words(command) == words
 
 
@@ -86,7 +86,7 @@ def test_commands(command: commands.Command, words: str) -> None:
         (b"\0" * 21, "0x" + "00" * 20 + "…"),
     ],
 )
-def test_keys(key: bytes, shown: str) -> None:
+def test_keys_are_shown_in_a_printable_form(key: bytes, shown: str) -> None:
     assert show(key) == shown
 
 
@@ -104,7 +104,7 @@ def test_any_bytes_are_described(body: bytes) -> None:
     assert words.isprintable()
 
 
-def test_what_is_no_command_is_said_to_be_none(tmp_path: Path) -> None:
+def test_bytes_that_are_not_a_command_are_described_as_such(tmp_path: Path) -> None:
     store = SqliteState(tmp_path)
     assert store.describe(b"junk") == "no command of the key-value store (4 bytes)"
     assert store.describe(b"\x91" * 100_000).startswith("no command")

@@ -43,7 +43,7 @@ def store(tmp_path):
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
-def test_random_requests(store, seed, monkeypatch):
+def test_random_requests_give_the_same_results_as_the_model(store, seed, monkeypatch):
     monkeypatch.setattr(selecting, "RECENT_EVENTS", (0, 5, 50, 500)[seed])
     random = Random(seed)
     run(store, LeaseGrant(1), LeaseGrant(1), Put(b"raftd/x", b"own"))
@@ -108,7 +108,7 @@ def test_many_keys_are_read_whole_and_deleted_all_or_none(store):
     assert ask(store, watch) == Code.READS_TOO_MUCH
 
 
-def test_an_answer_that_is_too_much_is_refused_and_never_cut(store, monkeypatch):
+def test_an_oversized_response_is_refused_and_never_truncated(store, monkeypatch):
     limits = {"PLAIN_BYTES": 0, "MAX_BYTES": 3000, "MAX_KEYS": 3, "MAX_SORTED_KEYS": 2}
     for name, value in limits.items():
         monkeypatch.setattr(selecting, name, value)

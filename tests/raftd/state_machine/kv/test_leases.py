@@ -79,7 +79,7 @@ def test_the_revision_of_a_grant_is_the_id_unless_another_is_chosen(store: Sqlit
     assert leases(store, (78, 77, 77)) == {77: expected[77]}
 
 
-def test_the_end_of_a_lease_deletes_its_keys_at_one_revision(store: SqliteState) -> None:
+def test_the_expiry_of_a_lease_deletes_its_keys_at_one_revision(store: SqliteState) -> None:
     lease, other = grant(store), grant(store)
     run(
         store,
@@ -99,12 +99,12 @@ def test_the_end_of_a_lease_deletes_its_keys_at_one_revision(store: SqliteState)
         assert (event.uid, event.node) == (1000, "n1")
 
 
-def test_the_history_tells_an_end_from_a_deletion(store: SqliteState) -> None:
+def test_the_history_distinguishes_a_deletion_from_an_expiry(store: SqliteState) -> None:
     run(store, Put(b"a", b"", grant(store)), Delete(b"a"))
     assert history(store, History(b"a")).events[0].lease == 0
 
 
-def test_an_end_that_was_proposed_in_another_term_has_no_effect(store: SqliteState) -> None:
+def test_an_expiry_or_age_from_another_term_has_no_effect(store: SqliteState) -> None:
     """The leader of this term has counted anew."""
     lease = grant(store)
     run(store, Put(b"a", b"", lease))
@@ -115,7 +115,9 @@ def test_an_end_that_was_proposed_in_another_term_has_no_effect(store: SqliteSta
     assert leases(store)[lease].age_ms == 0
 
 
-def test_an_end_does_not_concern_a_later_lease_with_the_same_id(store: SqliteState) -> None:
+def test_an_expiry_or_age_does_not_affect_a_later_lease_with_the_same_id(
+    store: SqliteState,
+) -> None:
     run(store, LeaseGrant(TTL_MS, 77), LeaseRevoke((77,)), LeaseGrant(TTL_MS, 77))
     assert run(store, LeaseEnd(TERM, ((77, 1),)), LeaseAge(TERM, ((77, 1, 7),))) == [
         Changed(4, existed=False),
@@ -165,7 +167,7 @@ def test_a_lease_has_a_limited_number_of_keys(store: SqliteState) -> None:
     assert keys(store) == []
 
 
-def test_leases_whose_keys_are_too_many_for_one_entry_end_with_the_next(store: SqliteState) -> None:
+def test_leases_with_too_many_keys_for_one_entry_expire_with_the_next(store: SqliteState) -> None:
     ids = [grant(store) for _ in range(3)]
     for lease in ids:
         fill(store, lease, MAX_CHANGES // 2)
@@ -177,7 +179,9 @@ def test_leases_whose_keys_are_too_many_for_one_entry_end_with_the_next(store: S
 
 
 @pytest.mark.parametrize("number", [-1, 2**63, 2**64 - 1])
-def test_numbers_that_the_tables_cannot_store(store: SqliteState, number: int) -> None:
+def test_a_number_that_sqlite_cannot_store_makes_a_command_invalid(
+    store: SqliteState, number: int
+) -> None:
     for command in (
         Put(b"a", b"", number),
         Txn((), (Put(b"a", b"", number),)),
@@ -201,7 +205,7 @@ def begin(store: SqliteState, path: Path) -> SqliteState:
     return made
 
 
-def test_a_cluster_made_from_older_data_has_no_older_lease(
+def test_a_restored_cluster_has_none_of_the_earlier_leases(
     store: SqliteState, tmp_path: Path
 ) -> None:
     """Each ends at its own revision, as a revision has no room for the keys of all."""
@@ -218,7 +222,7 @@ def test_a_cluster_made_from_older_data_has_no_older_lease(
     made.close()
 
 
-def test_a_cluster_made_from_older_data_grants_no_lease_until_the_leader_ends_the_first(
+def test_a_restored_cluster_grants_no_lease_until_its_founding_lease_expires(
     store: SqliteState, tmp_path: Path
 ) -> None:
     made = begin(store, tmp_path)
@@ -249,7 +253,7 @@ def test_a_cluster_that_is_restored_twice_starts_with_one_lease(
     made.close()
 
 
-def test_only_the_leader_can_change_the_first_lease_of_a_cluster_made_from_older_data(
+def test_clients_cannot_close_or_revoke_the_founding_lease(
     store: SqliteState, tmp_path: Path
 ) -> None:
     """It is closed, so the leader accepts no keep-alive for it."""

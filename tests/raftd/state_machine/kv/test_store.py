@@ -31,7 +31,7 @@ def keys(store: SqliteState, query: Range) -> list[bytes]:
     return [item.key for item in ask(store, query).items]
 
 
-def test_it_is_a_state_machine(store: SqliteState) -> None:
+def test_a_new_store_is_a_state_machine_at_index_0(store: SqliteState) -> None:
     machine: StateMachine = store
     assert machine.last_applied == 0
 
@@ -49,7 +49,7 @@ def test_put_get_delete(store: SqliteState) -> None:
 
 
 @pytest.mark.parametrize("blob", [b"", b"\0", b"\xff\xff", b"a\0b", b"\x1b[2J", bytes(range(256))])
-def test_bytes_of_every_kind(store: SqliteState, blob: bytes) -> None:
+def test_keys_and_values_can_contain_any_bytes(store: SqliteState, blob: bytes) -> None:
     key = b"\0" + blob
     run(store, Put(key, blob))
     assert ask(store, Get(key)).items == (Item(key, blob, 1, 1, 1),)
@@ -57,7 +57,7 @@ def test_bytes_of_every_kind(store: SqliteState, blob: bytes) -> None:
     assert at(store, 1) == (Item(key, blob, 1, 1, 1),)
 
 
-def test_a_large_value(store: SqliteState) -> None:
+def test_a_large_value_is_read_as_it_was_written(store: SqliteState) -> None:
     value = bytes(range(256)) * (8 << 12)
     run(store, Put(b"large", value))
     assert ask(store, Get(b"large")).items[0].value == value
@@ -86,7 +86,7 @@ BAD_COMMANDS = [
 
 
 @pytest.mark.parametrize("body", BAD_COMMANDS)
-def test_a_command_that_makes_no_sense_changes_nothing(store: SqliteState, body: bytes) -> None:
+def test_an_invalid_command_changes_nothing(store: SqliteState, body: bytes) -> None:
     """pitfall 74, pitfall 77: it costs its place in the log, and its neighbours do not suffer."""
     first, bad, last = run(store, Put(b"a", b"1"), body, Put(b"b", b"2"))
     assert (first, last) == (Changed(1, existed=False), Changed(3, existed=False))
@@ -96,7 +96,7 @@ def test_a_command_that_makes_no_sense_changes_nothing(store: SqliteState, body:
     assert keys(store, Range(b"")) == [b"a", b"b"]
 
 
-def test_the_longest_key(store: SqliteState) -> None:
+def test_a_key_of_the_maximum_length_is_accepted(store: SqliteState) -> None:
     """pitfall 73"""
     key = b"x" * MAX_KEY_BYTES
     assert run(store, Put(key, b"v")) == [Changed(1, existed=False)]
@@ -118,7 +118,9 @@ def test_the_longest_key(store: SqliteState) -> None:
         (b"x" * 10_000, []),
     ],
 )
-def test_ranges(store: SqliteState, prefix: bytes, expected: list[bytes]) -> None:
+def test_a_range_returns_the_keys_with_its_prefix_in_byte_order(
+    store: SqliteState, prefix: bytes, expected: list[bytes]
+) -> None:
     every = [b"b", b"a\xff\xff", b"\xff\xff\x01", b"a", b"\0", b"a\xff", b"\xff", b"a\0"]
     run(store, *[Put(key, b"") for key in every])
     found = ask(store, Range(prefix))
@@ -135,7 +137,7 @@ def test_ranges(store: SqliteState, prefix: bytes, expected: list[bytes]) -> Non
     assert paged == expected
 
 
-def test_after_before_and_behind_the_prefix(store: SqliteState) -> None:
+def test_a_range_can_continue_after_a_key_outside_its_prefix(store: SqliteState) -> None:
     run(store, *[Put(key, b"") for key in (b"a", b"b1", b"b2", b"c")])
     assert keys(store, Range(b"b", after=b"a")) == [b"b1", b"b2"]
     assert keys(store, Range(b"b", after=b"")) == [b"b1", b"b2"]
@@ -156,7 +158,9 @@ def test_after_before_and_behind_the_prefix(store: SqliteState) -> None:
         (2**64 - 1, 1000, True),
     ],
 )
-def test_limits(store: SqliteState, limit: int, count: int, more: bool) -> None:
+def test_a_range_obeys_its_limit_and_reports_whether_there_are_more_keys(
+    store: SqliteState, limit: int, count: int, more: bool
+) -> None:
     run(store, *[Put(b"%05d" % i, b"") for i in range(1001)])
     found = ask(store, Range(b"", limit))
     assert (len(found.items), found.more) == (count, more)
@@ -164,7 +168,7 @@ def test_limits(store: SqliteState, limit: int, count: int, more: bool) -> None:
     assert found.more == (limit <= 0)
 
 
-def test_an_answer_is_bounded_but_never_stuck(store: SqliteState) -> None:
+def test_a_page_is_limited_in_size_but_has_at_least_one_key(store: SqliteState) -> None:
     half = MAX_ANSWER_BYTES // 2 - 100
     run(store, *[Put(b"%d" % i, b"x" * half) for i in range(5)])
     run(store, Put(b"huge", b"x" * (2 * MAX_ANSWER_BYTES)))
@@ -177,13 +181,13 @@ def test_an_answer_is_bounded_but_never_stuck(store: SqliteState) -> None:
 
 
 @pytest.mark.parametrize("query", [b"", b"\xc1", b"\x91" * 100_000, b"\x92\x01\xa1x"])
-def test_a_query_that_makes_no_sense(store: SqliteState, query: bytes) -> None:
+def test_an_invalid_query_is_a_value_error(store: SqliteState, query: bytes) -> None:
     """pitfall 77"""
     with pytest.raises(ValueError, match="not a query"):
         store.read(query)
 
 
-def test_entries_out_of_order_are_our_bug(store: SqliteState) -> None:
+def test_entries_out_of_order_are_an_assertion_error(store: SqliteState) -> None:
     with pytest.raises(AssertionError):
         store.apply([Committed(2, 1, 0, None)])
 

@@ -30,7 +30,7 @@ def put_much(store: SqliteState) -> None:
 
 
 @pytest.mark.parametrize("number", [errno.EDQUOT, errno.ENOSPC])
-def test_a_quota_is_a_full_disk(
+def test_an_exceeded_quota_is_reported_as_a_full_disk(
     number: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """SQLite says of both no more than that a write failed, and there is free space."""
@@ -56,7 +56,7 @@ def test_a_quota_is_a_full_disk(
     assert [path.name for path in tmp_path.iterdir()] == ["kv.db"]
 
 
-def test_too_many_open_files(tmp_path: Path) -> None:
+def test_a_lack_of_file_descriptors_is_reported_as_emfile(tmp_path: Path) -> None:
     store = SqliteState(tmp_path)
     fill(store, 1)
     with none_left():
@@ -67,7 +67,7 @@ def test_too_many_open_files(tmp_path: Path) -> None:
     store.close()
 
 
-def test_a_file_that_could_not_be_opened_and_has_nothing_wrong(tmp_path: Path) -> None:
+def test_a_failure_to_open_an_accessible_file_is_reported_as_emfile(tmp_path: Path) -> None:
     """There were too many open files, and one has been closed meanwhile."""
     error = sqlite3.OperationalError("unable to open database file")
     error.sqlite_errorcode = sqlite3.SQLITE_CANTOPEN
@@ -76,14 +76,14 @@ def test_a_file_that_could_not_be_opened_and_has_nothing_wrong(tmp_path: Path) -
     assert raised.value.errno == errno.EMFILE
 
 
-def test_symbolic_links_that_lead_nowhere(tmp_path: Path) -> None:
+def test_a_loop_of_symbolic_links_is_reported_with_its_path(tmp_path: Path) -> None:
     (tmp_path / "kv.db").symlink_to(tmp_path / "kv.db")
     with pytest.raises(StateError, match=r"Too many levels of symbolic links: .*/kv\.db$"):
         SqliteState(tmp_path)
 
 
 @pytest.mark.parametrize("suffix", ["", "-wal"])
-def test_a_file_of_somebody_else(suffix: str, tmp_path: Path) -> None:
+def test_a_file_of_another_user_is_reported_with_its_path(suffix: str, tmp_path: Path) -> None:
     """SQLite opens what it may only read, and fails at the first write."""
     if os.geteuid() != 0:
         pytest.skip("only root can make one")
@@ -108,7 +108,7 @@ def test_a_file_of_somebody_else(suffix: str, tmp_path: Path) -> None:
         shutil.rmtree(place)
 
 
-def test_another_process_has_the_state_locked(tmp_path: Path) -> None:
+def test_a_state_that_another_process_has_locked_is_reported_as_busy(tmp_path: Path) -> None:
     """It is said soon, as the event loop may have to wait here; nothing is done."""
     store = SqliteState(tmp_path)
     fill(store, 1)
@@ -127,7 +127,9 @@ def test_another_process_has_the_state_locked(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("suffix", ["", "-wal", "-shm", "-journal"])
-def test_a_fifo_is_in_no_way(suffix: str, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_fifo_in_place_of_a_file_is_removed(
+    suffix: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     store = SqliteState(tmp_path)
     fill(store, 1)
     store.close()

@@ -39,7 +39,9 @@ async def wait() -> None:
 
 @pytest.mark.usefixtures("no_collector")
 @pytest.mark.parametrize("fail", [ask_for_the_result, wait])
-async def test_a_failure_makes_no_cycle(fail: Callable[[], Awaitable[None]]) -> None:
+async def test_a_failed_future_leaves_no_reference_cycle(
+    fail: Callable[[], Awaitable[None]],
+) -> None:
     references: list[weakref.ref[Large]] = []
 
     async def call() -> None:
@@ -53,7 +55,7 @@ async def test_a_failure_makes_no_cycle(fail: Callable[[], Awaitable[None]]) -> 
 
 
 @pytest.mark.usefixtures("no_collector")
-def test_who_was_called_back_is_let_go() -> None:
+def test_a_finished_future_releases_its_callback() -> None:
     held = Large()
     reference = weakref.ref(held)
     promise: Future[int] = Future()

@@ -43,7 +43,7 @@ def items(tmp_path: Path, data: bytes) -> dict[str, str]:
     return {key.decode(): value.decode() for key, value in rows}
 
 
-async def test_taken_when_asked(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_a_snapshot_is_taken_on_request(autojump_clock: MockClock, tmp_path: Path) -> None:
     async with running(tmp_path, 1) as cluster:
         leader = await cluster.leader()
         assert leader.node.snapshot_list() == []
@@ -73,7 +73,7 @@ async def test_a_newer_snapshot_does_not_disturb_a_reader(
         assert items(tmp_path, data) == {"a": "1"}
 
 
-async def test_every_state_from_the_first_entry_on(
+async def test_a_complete_log_can_reproduce_the_state_at_every_index(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with running(tmp_path, 1) as cluster:
@@ -96,7 +96,7 @@ async def test_every_state_from_the_first_entry_on(
         assert (raised.value.first_index, raised.value.last_index) == (1, last)
 
 
-async def test_no_state_before_the_snapshot_once_the_log_is_shorter(
+async def test_states_before_the_snapshot_are_unavailable_after_a_compaction(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with running(
@@ -137,7 +137,9 @@ async def test_a_tail_stays_for_followers_that_are_a_little_behind(
     assert first[0] > first[1] > first[2] == 1
 
 
-async def test_nothing_applied_nothing_taken(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_a_snapshot_is_refused_before_the_first_entry_is_applied(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     async with running(tmp_path, started=("n1",)) as cluster:
         await trio.sleep(10)
         assert cluster["n1"].node.applier.applied_index == 0

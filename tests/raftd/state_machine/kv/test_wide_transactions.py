@@ -30,7 +30,7 @@ def store(tmp_path):
 
 
 @pytest.mark.long
-def test_it_is_all_or_nothing_and_guarded_up_to_its_last_key(store):
+def test_a_wide_deletion_is_atomic_and_guarded_up_to_its_last_key(store):
     def wide(*steps):
         return change(store, WideTransaction((), steps))
 

@@ -8,7 +8,9 @@ from raftd.storage.disk import DiskFull
 from tests.raftd.node.cluster import running
 
 
-async def test_a_restarted_peer_that_cannot_be_saved(autojump_clock, tmp_path, caplog):
+async def test_the_failure_to_save_a_peers_identity_is_logged_once(
+    autojump_clock, tmp_path, caplog
+):
     async with running(tmp_path) as cluster:
         full, other = await cluster.followers()
 

@@ -20,7 +20,7 @@ async def echo(request: bytes) -> bytes:
     return request
 
 
-async def test_a_peer_that_comes_later_and_comes_back() -> None:
+async def test_a_peer_is_reached_again_after_each_restart() -> None:
     async with caller() as client:
         async with transport(echo) as server:
             address = server.address

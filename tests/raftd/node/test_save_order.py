@@ -39,7 +39,7 @@ def last_entry_again(host: Host, request_id: int) -> AppendEntriesRequest:
     )
 
 
-async def test_an_answer_waits_for_a_save_that_is_under_way(
+async def test_a_response_waits_for_an_earlier_save_that_is_in_progress(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     """Nothing new is to be saved for it, but what it speaks of is not durable. pitfalls 2, 38"""
