@@ -1,4 +1,4 @@
-"""The applier, where its tasks meet."""
+"""Races between applying entries and installing a snapshot."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ async def applying(*, in_place: bool) -> AsyncIterator[tuple[Applier, Restored]]
 
 @pytest.mark.parametrize("in_place", [True, False])
 async def test_nothing_is_applied_until_an_expected_snapshot_is_there(in_place: bool) -> None:
-    """The log it would be read from goes with the state. pitfall 54"""
+    """The snapshot replaces both the state and the log that would be applied. pitfall 54"""
     async with applying(in_place=in_place) as (applier, machine):
         applier.expect_snapshot(5)
         applier.advance(5)
@@ -95,7 +95,7 @@ async def test_a_task_that_waits_for_the_lock_applies_nothing_once_a_snapshot_is
 async def test_listeners_are_told_if_a_snapshot_skips_unapplied_entries(
     applied: int, told: int
 ) -> None:
-    """They would wait for its results for ever. pitfall 88"""
+    """Otherwise they would wait forever for the results of those entries. pitfall 88"""
     async with applying(in_place=True) as (applier, _):
         calls = []
         applier.on_skipped.append(calls.append)
@@ -137,7 +137,7 @@ async def test_a_read_that_times_out_on_unapplied_entries_reports_both_indexes(
 async def test_a_node_catches_up_if_a_snapshot_replaces_the_log_that_it_is_reading(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    """A snapshot takes its place while a slow disk is asked for it."""
+    """The snapshot arrives while a slow disk reads the entries that are to be applied."""
     async with running(
         tmp_path, raft=SMALL, segment_bytes=8192, snapshot_log_bytes=32_768
     ) as cluster:

@@ -1,4 +1,4 @@
-"""Checks of the state: a node that has another one finds out, says so, and can be mended."""
+"""The comparison of the nodes' states: a diverged node notices, reports it, and can be reseeded."""
 
 from __future__ import annotations
 
@@ -191,7 +191,7 @@ async def test_a_new_state_takes_the_place_of_a_snapshot_that_is_as_new(
 async def test_a_reseed_is_refused_unless_the_leaders_snapshot_is_newer_than_the_local_one(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    """A leader of an older version gives what it has."""
+    """A leader of an earlier release sends its existing snapshot instead of taking a newer one."""
     async with three(tmp_path) as (_, leader, bad, _):
         await trio.sleep(60)
         spoil(bad)

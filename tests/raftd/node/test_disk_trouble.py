@@ -83,7 +83,7 @@ async def test_a_stalled_disk_costs_leadership(autojump_clock: MockClock, tmp_pa
 async def test_a_hanging_save_or_a_stuck_loop_counts_as_no_progress_for_the_watchdog(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    """A node that stands still is not fed; one that waits for space, or has nothing to do, is."""
+    """An idle node counts as making progress."""
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
         await leader.put("a", "1")
@@ -240,7 +240,7 @@ async def test_a_node_exits_if_a_received_snapshot_cannot_be_copied(
 async def test_a_node_exits_if_its_disk_fails_during_a_snapshot(
     autojump_clock: MockClock, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Who asked for the snapshot is told why."""
+    """The caller that requested the snapshot gets the reason."""
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
         await leader.put("a", "1")

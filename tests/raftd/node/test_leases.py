@@ -1,7 +1,4 @@
-"""No lease ends before the time that its holder was promised, whatever happens to the leader.
-
-LEASES.md, "Naive variants", has the ways in which simpler rules fail.
-"""
+"""No lease expires before the time that its holder was told, whatever happens to the leader."""
 
 from __future__ import annotations
 

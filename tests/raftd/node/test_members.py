@@ -1,4 +1,4 @@
-"""Members that come and go, in whole drivers under virtual time."""
+"""Membership changes and drains, in clusters of real nodes in virtual time."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def _told(caplog: pytest.LogCaptureFixture, text: str) -> list[str]:
 async def test_a_cluster_grows_from_one_voter_to_three_and_shrinks_again(
     autojump_clock: MockClock, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Any node takes the call; who is removed hands over, is told, and says so."""
+    """Any node accepts a change. A removed leader transfers leadership, and reports its removal."""
     caplog.set_level("INFO")
     async with running(tmp_path, 1) as cluster:
         await cluster["n1"].put("a", "1")
@@ -83,7 +83,7 @@ def hold_answer(cluster: Cluster, host: Host, kind: type, until_then: Callable[[
 async def test_a_follower_knows_that_the_leader_was_removed(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    """It closes its connection to who is no member any more, and with it goes the answer."""
+    """The follower closes its connection to the removed leader, and so loses the response."""
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
         asked, _ = await cluster.followers()
@@ -100,7 +100,7 @@ async def test_a_follower_knows_that_the_leader_was_removed(
 async def test_the_outcome_of_a_change_is_unknown_if_an_uncommitted_entry_replaces_it(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    """By who has it and is elected next: only what is committed in its place ends it."""
+    """Another node may still have the change, and commit it as the next leader."""
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
         raft, state = leader.node.core.raft, leader.node.core.state
@@ -125,7 +125,8 @@ async def test_the_outcome_of_a_change_is_unknown_if_an_uncommitted_entry_replac
 async def test_a_removed_node_learns_it_and_a_restart_remembers(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    """It was cut off when it happened, so that only the others can tell. pitfalls 18 and 49"""
+    """The node is partitioned during its removal, so only the other members can tell it.
+    pitfalls 18 and 49"""
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
         gone = next(host for host in await cluster.followers())
@@ -148,8 +149,8 @@ async def test_a_removed_node_learns_it_and_a_restart_remembers(
 async def test_a_readmitted_name_is_a_new_member_and_its_old_directory_is_refused(
     autojump_clock: MockClock, tmp_path: Path, voter: bool
 ) -> None:
-    """Wiped, removed, admitted again: it is fed, and counts; the old directory stays refused.
-    pitfalls 7, 8 and 9: without any write in between."""
+    """The node is wiped, removed and admitted again, without any write in between. pitfalls 7, 8
+    and 9"""
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
         await leader.put("a", "1")
@@ -275,7 +276,7 @@ async def test_a_demoted_leader_transfers_leadership(
 async def test_a_changed_address_is_used_immediately_and_after_a_restart(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    """By all, at run time, and after a restart, whatever the configuration file said."""
+    """The address in the log takes precedence over the initial configuration."""
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
         moved, other = await cluster.followers()
@@ -328,7 +329,7 @@ async def test_a_change_that_cannot_be_committed_blocks_the_next(
 async def test_a_drained_node_gives_up_leadership_and_stays_drained_after_a_restart(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    """It hands over, stays away over a restart and an election, and is shown."""
+    """A transfer to the drained node is refused, and the status shows the drain."""
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
         asked = next(host for host in await cluster.followers())
@@ -382,7 +383,7 @@ async def test_the_last_voter_that_can_lead_is_not_drained(
 
 
 async def test_a_higher_priority_takes_over(autojump_clock: MockClock, tmp_path: Path) -> None:
-    """Not at once: it has to have been up for a while. And one of priority 0 never leads."""
+    """The node must have been running for a while first. A node of priority 0 never leads here."""
     async with running(tmp_path, priorities={"n1": 0, "n2": 1, "n3": 5}) as cluster:
         await until(lambda: [host.name for host in cluster.leaders()] == ["n3"])
         await cluster.crash("n3")

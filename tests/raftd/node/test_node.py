@@ -1,4 +1,4 @@
-"""A cluster of drivers: writes, reads, failures of nodes and networks, transfer."""
+"""Clusters of real nodes: writes, reads, node and network failures, and leadership transfers."""
 
 from __future__ import annotations
 
@@ -290,7 +290,6 @@ async def test_a_follower_far_behind_is_fed_from_the_disk(
 async def test_stopping_a_node_during_a_call_causes_no_error(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    """A node that ends for a reason of its own ends with that."""
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
         await leader.put("a", "1")

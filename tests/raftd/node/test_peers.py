@@ -1,4 +1,4 @@
-"""Who may speak: other clusters, wiped nodes, old copies, strangers."""
+"""The checks of a sender's identity: other clusters, wiped nodes, old copies and non-members."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def genuine(cluster: Cluster) -> Envelope:
 async def test_a_message_with_a_wrong_identity_is_refused_with_the_reason(
     autojump_clock: MockClock, tmp_path: Path, field: str, value: object, reason: str
 ) -> None:
-    """pitfall 10, 11, 12: said to the sender, and nothing else happens."""
+    """pitfall 10, 11, 12: the sender is told the reason, and the known peers do not change."""
     async with running(tmp_path) as cluster:
         await cluster.leader()
         await cluster["n1"].put("a", "1")
@@ -127,7 +127,7 @@ async def test_a_certificate_does_not_authenticate_another_member(
 async def test_an_implausibly_high_term_is_refused(
     autojump_clock: MockClock, tmp_path: Path, term: int
 ) -> None:
-    """pitfall 13: nobody could be elected behind the last one."""
+    """pitfall 13: after the highest possible term, no leader could be elected."""
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
         state = cluster["n1"].node.core.state

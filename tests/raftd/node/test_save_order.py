@@ -42,7 +42,8 @@ def last_entry_again(host: Host, request_id: int) -> AppendEntriesRequest:
 async def test_a_response_waits_for_an_earlier_save_that_is_in_progress(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    """Nothing new is to be saved for it, but what it speaks of is not durable. pitfalls 2, 38"""
+    """The request needs no save of its own, but its response confirms an entry that is not yet
+    durable. pitfalls 2, 38"""
     async with running(tmp_path) as cluster:
         leader, follower = await cluster.leader(), (await cluster.followers())[0]
         index = await stalled(cluster, follower)
@@ -64,7 +65,8 @@ async def test_a_response_waits_for_an_earlier_save_that_is_in_progress(
 async def test_a_leader_applies_only_what_it_has_saved(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    """Committed without it: its state would be ahead of its log. pitfall 37"""
+    """The followers commit the entry without the leader. If the leader applied it, its state would
+    be ahead of its log. pitfall 37"""
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
         index = await stalled(cluster, leader)
@@ -81,7 +83,7 @@ async def test_a_leader_applies_only_what_it_has_saved(
 async def test_a_request_that_the_algorithm_ignores_times_out(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    """Else they would pile up for as long as a disk is stalled."""
+    """Otherwise such requests would accumulate for as long as a disk is stalled."""
     async with running(tmp_path) as cluster:
         leader, follower = await cluster.leader(), (await cluster.followers())[0]
         index = await stalled(cluster, follower)

@@ -71,8 +71,8 @@ async def saving() -> AsyncIterator[tuple[Saver, Writes]]:
 
 
 async def test_updates_that_arrive_during_a_save_share_the_next_save() -> None:
-    """Of what later updates replace nothing is written: a log on disk has no gaps, and no index
-    twice. pitfall 31"""
+    """Entries that a later update replaces are not written, so the saved log has no gaps and no
+    index twice. pitfall 31"""
     async with saving() as (saver, writes):
         updates = [
             update(log_of([1, 1, 1], 2)),
@@ -87,7 +87,8 @@ async def test_updates_that_arrive_during_a_save_share_the_next_save() -> None:
 
 
 async def test_a_snapshot_is_installed_between_the_saves_of_earlier_and_later_entries() -> None:
-    """The log on disk begins behind it: what the one save would take is not the other's."""
+    """The log restarts after the snapshot, so the entries before and after it cannot share a
+    save."""
     async with saving() as (saver, writes):
         before = update(log_of([1, 1], 2))
         with_it = update(log_of([2], 10), term=2, snapshot=SNAPSHOT)

@@ -1,4 +1,4 @@
-"""What `raftctl status` is told: causes, in words."""
+"""The causes and warnings that a node reports to `raftctl status`."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ async def _warnings(cluster: Cluster, asked: str) -> dict[str, tuple[str, ...]]:
 async def test_a_new_member_that_is_refused_says_so(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    """Its disk was lost again before it knew the cluster: nobody is going to find it."""
+    """The new member is wiped after it has joined, so the others refuse its new node ID."""
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
         change = AddMember("n4", "tcp://n4.test:1", voter=False)

@@ -1,4 +1,4 @@
-"""Who is no member, or is none any more, and claims to have been admitted later than anybody."""
+"""Messages from nodes that are not members, but claim to have been admitted recently."""
 
 from __future__ import annotations
 
@@ -69,7 +69,8 @@ async def test_the_only_node_answers_nobody(autojump_clock: MockClock, tmp_path:
 async def test_the_only_node_does_not_tell_strangers_its_id(
     autojump_clock: MockClock, tmp_path: Path, node_id: bytes
 ) -> None:
-    """Who knows it is taken for a member that an old copy of the data directory has forgotten."""
+    """A caller that knows the ID is treated as a member that an old copy of the data directory has
+    forgotten."""
     async with running(tmp_path, 1) as cluster:
         leader = await cluster.leader()
         for message in questions():
@@ -81,7 +82,7 @@ async def test_the_only_node_does_not_tell_strangers_its_id(
 async def test_a_removed_member_is_refused_by_all_nodes(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    """Whatever it says of itself, as long as there is a leader."""
+    """This holds for as long as there is a leader, whatever the removed member claims."""
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
         gone, other = await cluster.followers()

@@ -43,7 +43,7 @@ def test_an_entry_above_the_size_limit_is_sent_in_a_request_of_its_own() -> None
 
 
 def test_a_leader_refuses_commands_beyond_its_limit_of_uncommitted_bytes() -> None:
-    """Flow control: uncommitted entries are limited, and nothing is done beyond the limit."""
+    """A command beyond the limit is not appended. Commands are accepted again after a commit."""
     network = leading(settings=Settings(max_uncommitted_bytes=200))
     network.isolate("n1")
     with pytest.raises(Busy, match="waiting to be committed"):
@@ -172,7 +172,7 @@ def test_entries_that_cannot_be_read_are_asked_for_again_later() -> None:
 
 
 def test_entries_read_too_late_are_not_sent() -> None:
-    """The peer needs other entries meanwhile, or leadership is lost."""
+    """While the entries were read from disk, the follower's position or the log has changed."""
     network = leading(settings=Settings(tail_bytes=100))
     network.isolate("n3")
     network.propose("n1", *[b"%d" % number for number in range(30)])

@@ -62,7 +62,7 @@ def test_a_lagging_follower_catches_up_after_the_leader_has_compacted_its_log() 
 def test_a_conflict_hint_never_points_beyond_the_followers_log(
     own: list[int], prev: tuple[int, int]
 ) -> None:
-    """pitfall 32: and it leads back, to an index whose term it contains."""
+    """pitfall 32: the hint also points to an earlier index, and has the term of that entry."""
     network = Network(THREE, logs={"n1": own})
     message = answer(network, rpcs.append(7, *prev))
     assert isinstance(message, AppendEntriesResponse)
@@ -116,7 +116,8 @@ def test_entries_that_contradict_committed_ones_are_refused() -> None:
 
 
 def test_a_leader_whose_log_contradicts_what_is_committed_is_not_told_that_it_matches() -> None:
-    """Not even at its end, because there it would count an entry that is different here."""
+    """The follower refuses even a request without entries. Otherwise the leader would count the
+    follower for an entry that is different there."""
     network = in_role(Role.FOLLOWER, log=[1, 1, 1])
     network.inject("n2", "n1", rpcs.append(1, 3, 1, leader_commit=3))
     for _ in range(3):

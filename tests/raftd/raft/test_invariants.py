@@ -275,7 +275,7 @@ def test_servers_that_are_down_may_be_left_out() -> None:
 
 
 def test_losing_unsaved_state_in_a_restart_is_no_violation() -> None:
-    """What it has not saved: a vote, a term, entries, the commit index."""
+    """A restart may lose an unsaved vote, term or entry, and the commit index."""
     network = running()
     node = network["n2"]
     node.held.add("save")

@@ -165,7 +165,7 @@ def test_appending_after_a_gap_or_with_a_lower_term_is_an_assertion_error(
 
 
 def test_committed_entries_are_evicted_oldest_first_and_in_batches() -> None:
-    """The tail is limited, but not every call cuts it."""
+    """The entries in memory have a size limit, but a small excess causes no eviction."""
     log = Log()
     for index in range(1, 11):
         log.append(an_entry(index, 1, 100))

@@ -68,8 +68,8 @@ def test_a_change_that_keeps_the_voters_needs_one_entry() -> None:
 
 
 def test_the_promotion_of_a_partitioned_learner_does_not_begin() -> None:
-    """6: "agreement requires separate majorities from both". The old majority is n1, n2 and n3. The
-    new one also needs n4, which gets no messages."""
+    """Section 6: a learner becomes a voter only after it has caught up. n4 gets no messages, so the
+    leader starts no joint configuration. test_paper_members.py tests the two majorities."""
     network = led(*THREE, learners=("n4",))
     network.partition(THREE, ["n4"])
     network["n1"].state.progress["n4"].matched(1)

@@ -53,6 +53,7 @@ def test_a_vote_request_contains_last_index_and_last_term() -> None:
     network.sleep(2)
     network.crash("n1")
     network.tick("n2")
+    assert network.sent(RequestVoteRequest)
     for request in network.sent(RequestVoteRequest):
         assert (request.last_log_index, request.last_log_term) == (4, 4)
 

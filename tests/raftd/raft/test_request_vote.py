@@ -250,7 +250,7 @@ def test_stepping_down_forgets_no_vote() -> None:
 
 
 def test_a_candidate_that_accepts_a_leader_keeps_its_vote() -> None:
-    """pitfall 4: the same, for a candidate that accepts a leader."""
+    """pitfall 4: a candidate that becomes a follower has already voted in its term."""
     network = in_role(Role.CANDIDATE)
     network.inject("n2", "n1", rpcs.append(2))
     assert network["n1"].state.hard_state == HardState(2, "n1")

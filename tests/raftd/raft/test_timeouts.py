@@ -33,7 +33,7 @@ def test_a_leader_without_a_quorum_steps_down() -> None:
 
 @pytest.mark.parametrize("alive", [("n2", "n3"), ("n4", "n5"), ("n2", "n5")])
 def test_a_leader_keeps_leading_with_any_majority(alive: tuple[str, ...]) -> None:
-    """6.2: the same sentence; any majority will do."""
+    """Thesis 6.2: a leader steps down only if no majority responds to its heartbeats."""
     network = Network(FIVE)
     network.elect("n1")
     for name in set(FIVE[1:]) - set(alive):

@@ -173,7 +173,7 @@ def test_unsaved_entries_are_not_evicted_from_memory() -> None:
 
 
 def test_a_leader_that_crashes_before_its_save_loses_nothing_committed() -> None:
-    """10.2.1: the same, and then the leader never saves it."""
+    """Thesis 10.2.1: the followers commit an entry that the leader never saves."""
     network = Network(FIVE)
     network.elect("n1")
     network["n1"].held.add("save")

@@ -1,4 +1,4 @@
-"""raftd.scheduler.future: nothing that a promise has outlives those who wait for it."""
+"""A `Future` keeps nothing alive after its waiters are done with it."""
 
 from __future__ import annotations
 

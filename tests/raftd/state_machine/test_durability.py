@@ -45,7 +45,7 @@ def fill_until_due(store: SqliteState) -> None:
 def test_with_checkpoints_the_write_ahead_log_does_not_grow(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """SQLite itself takes none."""
+    """SQLite's automatic checkpoints are turned off."""
     monkeypatch.setattr(sqlite, "CHECKPOINT_BYTES", 1 << 20)
     store = SqliteState(tmp_path)
     for _ in range(5):
@@ -91,7 +91,7 @@ def test_entries_are_applied_during_a_checkpoint(tmp_path: Path) -> None:
 def test_a_failed_sync_deletes_the_state(
     failing: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """pitfall 65: what is left of it in memory looks durable to the next sync."""
+    """pitfall 65: the next sync would succeed, although the data exists only in memory."""
     store = SqliteState(tmp_path / "state")
     fill(store, 5)
     with monkeypatch.context() as patch:
@@ -122,7 +122,7 @@ def test_a_snapshot_fails_if_the_state_cannot_be_synced(
 def test_a_restore_durably_removes_the_old_write_ahead_log_first(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The old files are gone for good before another one has their name."""
+    """The removal of the old files is synced before the new database gets their name."""
     store = SqliteState(tmp_path / "state")
     store.snapshot(tmp_path / "snapshot")
     fill(store, 5)

@@ -1,4 +1,4 @@
-"""What keeps the store from its files: the right errno, and words that name the right culprit."""
+"""If the state's files cannot be used, the error has the right errno and identifies the cause."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def put_much(store: SqliteState) -> None:
 def test_an_exceeded_quota_is_reported_as_a_full_disk(
     number: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """SQLite says of both no more than that a write failed, and there is free space."""
+    """SQLite reports only that a write failed, and the file system still has free space."""
     store = SqliteState(tmp_path)
     fill(store, 1)
 
@@ -109,7 +109,8 @@ def test_a_file_of_another_user_is_reported_with_its_path(suffix: str, tmp_path:
 
 
 def test_a_state_that_another_process_has_locked_is_reported_as_busy(tmp_path: Path) -> None:
-    """It is said soon, as the event loop may have to wait here; nothing is done."""
+    """The error comes quickly, because the event loop may be waiting for it. The state does not
+    change."""
     store = SqliteState(tmp_path)
     fill(store, 1)
     other = sqlite3.connect(tmp_path / "kv.db", isolation_level=None)

@@ -1,4 +1,4 @@
-"""The file behind the store: damage, restarts, snapshots, and what is no snapshot."""
+"""The state's database file: corruption, restarts, snapshots and invalid snapshots."""
 
 from __future__ import annotations
 

@@ -251,7 +251,7 @@ def test_after_a_clean_shutdown_a_shorter_log_is_refused(clean: Specimen) -> Non
 
 
 def test_a_missing_sector_is_torn_only_in_the_last_frame(killed: Specimen) -> None:
-    """In any other frame it is damage."""
+    """A missing sector in any earlier frame is corruption."""
     whole = killed.content(killed.last)
     *_, start, end = frame_ends(whole)
     for sector in range(SECTOR, len(whole), SECTOR):
@@ -320,7 +320,7 @@ def frame_ends(content: bytes | bytearray) -> list[int]:
 
 
 def test_an_error_says_where_the_corruption_is_and_what_to_do(killed: Specimen) -> None:
-    """It has file, byte and range of indexes (pitfall 70)."""
+    """The error has the file, the offset and the range of indexes (pitfall 70)."""
     content = killed.content(killed.first)
     content[700] ^= 4
     with killed.spoiled(killed.first, content), pytest.raises(DirectoryDamaged) as raised:

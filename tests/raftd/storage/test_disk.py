@@ -163,7 +163,7 @@ def test_without_space_for_a_new_segment_nothing_changes() -> None:
 
 @pytest.mark.parametrize("taken", [0, 1, 31, 32, 33, 700, 1100])
 def test_a_partly_written_frame_is_erased_when_the_disk_is_full(taken: int) -> None:
-    """This happens on file systems that copy on write."""
+    """A file system that copies on write can run out of space inside an allocated file."""
 
     class ZerosTakeNoSpace(SimulatedFiles):
         def pwrite(self, handle: int, data: bytes | bytearray | memoryview, offset: int) -> int:

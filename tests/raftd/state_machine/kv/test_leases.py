@@ -1,4 +1,4 @@
-"""Leases: which keys their end deletes, and what is refused. test_model.py has the usual cases."""
+"""Leases: which keys an expiry deletes, and what is refused. test_model.py has the usual cases."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ def test_the_history_distinguishes_a_deletion_from_an_expiry(store: SqliteState)
 
 
 def test_an_expiry_or_age_from_another_term_has_no_effect(store: SqliteState) -> None:
-    """The leader of this term has counted anew."""
+    """The leader of the entry's term tracks the time of each lease independently."""
     lease = grant(store)
     run(store, Put(b"a", b"", lease))
     for term in (TERM - 1, TERM + 1):

@@ -87,7 +87,8 @@ BAD_COMMANDS = [
 
 @pytest.mark.parametrize("body", BAD_COMMANDS)
 def test_an_invalid_command_changes_nothing(store: SqliteState, body: bytes) -> None:
-    """pitfall 74, pitfall 77: it costs its place in the log, and its neighbours do not suffer."""
+    """pitfall 74, pitfall 77: the command uses up its index, and does not affect the other commands
+    of its batch."""
     first, bad, last = run(store, Put(b"a", b"1"), body, Put(b"b", b"2"))
     assert (first, last) == (Changed(1, existed=False), Changed(3, existed=False))
     assert isinstance(bad, Invalid)
