@@ -42,7 +42,8 @@ class Task(Generic[T]):
             os.kill(os.getpid(), signal.SIGCHLD)
 
     def fail(self, error: Exception) -> None:
-        self.error, self.is_done = error, True
+        self.error = error
+        self.is_done = True
 
     def result(self) -> T:
         """Return the work's result, or raise its exception. Raises TimeoutError until then."""
@@ -67,13 +68,15 @@ class Background:
         return self._last is not None and not self._last.is_done
 
     def hangs(self, seconds: float = IO_TIMEOUT_S) -> bool:
+        """Return whether the thread has been busy for at least this long."""
         return self.is_busy and self._now() >= self._busy_since + seconds
 
     def start(self, work: Callable[[], T], *, wakes: bool = False) -> Task[T]:
         """Queue the work, even behind a task that hangs."""
         if not self.is_busy:
             self._busy_since = self._now()
-        self._last = task = Task(work, wakes=wakes)
+        task = Task(work, wakes=wakes)
+        self._last = task
         try:
             self.worker.submit(task.run)
         except OSError as error:
@@ -107,14 +110,18 @@ class PeriodicTask(Generic[T]):
         self.reset(known)
 
     def reset(self, known: T, due: float = 0.0) -> None:
-        self.known, self._due = known, due
+        """Replace the known result, ignore any running task, and start the next one at `due`."""
+        self.known = known
+        self._due = due
         self._task: Task[T] | None = None
 
     def poll(self, now: float, work: Callable[[], T]) -> T:
         """Start the work if it is due, and return `known`. This never waits."""
         if self._task is None and now >= self._due and not self._background.is_busy:
-            self._task, self._due = self._background.start(work), now + self._interval_s
+            self._task = self._background.start(work)
+            self._due = now + self._interval_s
         if self._task is not None and self._task.is_done:
+            # After an OSError, the last result stays. Any other exception is raised.
             if not isinstance(self._task.error, OSError):
                 self.known = self._task.result()
             self._task = None

@@ -9,8 +9,10 @@ from raftd.ha.base.worker import Worker
 
 
 class Notifier(Worker):
-    """If systemd's queue is full, a thread waits for room. After a stall, systemd empties the queue
-    before it looks at timers, so only a waiting message keeps its watchdog from killing us."""
+    """Sends notifications to systemd. If systemd's queue is full, a thread waits for room.
+
+    After a stall, systemd empties the queue before it looks at timers. Only a message that is
+    already waiting therefore keeps systemd's watchdog from killing this process."""
 
     _newest = ""
 
@@ -18,10 +20,11 @@ class Notifier(Worker):
         """Send the process's complete state. It replaces any message that is still unsent."""
         self._newest = message
         with suppress(OSError):
-            with suppress(BlockingIOError):
-                if not self.backlog:
+            if not self.backlog:
+                with suppress(BlockingIOError):  # systemd's queue is full.
                     notify(message, timeout_s=0)
                     return
+            # One call may be blocked with an older message. A second call then sends the newest.
             if self.backlog < 2:
                 self.submit(self._wait_and_send)
 

@@ -15,15 +15,18 @@ def overwrite(path: str, data: bytes) -> None:
     """Overwrite a file in place, so that it is never empty in between. Raises OSError."""
     file = os.open(path, os.O_WRONLY | os.O_CREAT, 0o600)
     try:
-        os.ftruncate(file, os.write(file, data))
+        length = os.write(file, data)
+        os.ftruncate(file, length)
     finally:
         os.close(file)
 
 
 def replace_file(path: str, data: bytes, mode: int, *, sync: bool) -> None:
     """Replace a file atomically, and with `sync` also durably. Raises OSError."""
-    directory, name = os.path.dirname(path) or ".", path.rpartition("/")[2]
-    new = f"{directory}/.{name[:50]}.new{os.getpid()}-{time.monotonic_ns()}"  # one for each writer
+    directory = os.path.dirname(path) or "."
+    name = path.rpartition("/")[2]
+    # Each writer has its own temporary file, whose name must not exceed the limit of 255 bytes.
+    new = f"{directory}/.{name[:50]}.new{os.getpid()}-{time.monotonic_ns()}"
     try:
         with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
             file.write(data)
@@ -59,6 +62,7 @@ def text_of(path: str) -> str:
 
 
 def numbers_in(path: str) -> list[int]:
+    """Return the integers in a file, or an empty list if the file contains anything else."""
     with suppress(ValueError):
         return [int(word) for word in text_of(path).split()]
     return []

@@ -25,7 +25,11 @@ def readable(data: bytes) -> str:
 def document(data: bytes) -> str:
     """Decode bytes and escape them like `clean`, but keep line breaks and tabs."""
     text = data.decode("utf-8", "surrogateescape").replace("\r\n", "\n")
-    return "\n".join("\t".join(map(clean, line.split("\t"))) for line in text.split("\n"))
+    lines = []
+    for line in text.split("\n"):
+        cells = map(clean, line.split("\t"))
+        lines.append("\t".join(cells))
+    return "\n".join(lines)
 
 
 def columns(text: str) -> int:
@@ -34,9 +38,13 @@ def columns(text: str) -> int:
         return len(text)
     from unicodedata import combining, east_asian_width  # noqa: PLC0415 - rarely needed
 
-    return sum(
-        0 if combining(char) else 2 if east_asian_width(char) in "WF" else 1 for char in text
-    )
+    width = 0
+    for char in text:
+        if combining(char):
+            continue  # An accent shares the column of the character before it.
+        is_wide = east_asian_width(char) in {"W", "F"}
+        width += 2 if is_wide else 1
+    return width
 
 
 def cut(text: str, width: int, ellipsis: str) -> str:

@@ -17,8 +17,9 @@ class Worker:
     def __init__(self) -> None:
         self._backlog: list[Callable[[], object]] = []
         self._is_started = False
-        self._has_work, self._has_finished = _thread.allocate_lock(), _thread.allocate_lock()
-        """Each lock is a signal: one thread releases it, and the other waits to acquire it."""
+        # Each lock is a signal: one thread releases it, and the other waits to acquire it.
+        self._has_work = _thread.allocate_lock()
+        self._has_finished = _thread.allocate_lock()
 
     @property
     def backlog(self) -> int:
@@ -45,6 +46,7 @@ class Worker:
     def _run(self) -> None:
         while self._has_work.acquire():
             while self._backlog:
+                # A function stays in the backlog until it has returned.
                 self._backlog[0]()
                 del self._backlog[0]
             _signal(self._has_finished)
