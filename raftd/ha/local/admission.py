@@ -5,7 +5,7 @@ The refusals and warnings are stored in the agent's report, and in /run if the a
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from raftd.ha.base.exit_codes import ExitCode
@@ -47,60 +47,93 @@ class Verdict(NamedTuple):
     reason for the refusal is that units of the set are enabled."""
 
     def tolerated(self, *, is_enabled: bool) -> Verdict:
-        """Accept enabled units if the agent is enabled too. The generator then guards the set from
-        boot on, so systemd skips their start. Deployment tools enable services routinely."""
-        return self._replace(refusal=None) if self.at_boot and is_enabled else self
+        """Return the verdict without its refusal, if the only objection is that units of the set
+        are enabled, and the agent `is_enabled` too.
+
+        raftd's systemd generator then guards the set from boot on, so systemd skips the start of
+        these units. They are tolerated because deployment tools enable services routinely."""
+        if self.at_boot and is_enabled:
+            return self._replace(refusal=None)
+        return self
 
     @property
     def warning(self) -> str:
-        """The warning of an agent that keeps running. `StartBlockers` reports an unloadable
-        unit."""
+        """The warning that an agent reports if it keeps running, or an empty string."""
         if self.refusal is None:
             return self.at_boot
-        is_unloadable = self.can_continue and not self.at_boot
-        return "" if is_unloadable else f"the agent's next start will be refused: {self.refusal}"
+        if self.can_continue and not self.at_boot:
+            # systemd cannot load the elected unit, which `StartBlockers` already reports.
+            return ""
+        return f"the agent's next start will be refused: {self.refusal}"
 
 
 def unsaved_sets(graph: Graph, files: Files) -> Sets:
     """Discover the sets of running raftd 0.1 agents, which do not save their sets."""
-    graph.load(unregistered := files.unregistered_agents())
-    agents = [each for each in unregistered if graph[each].is_active]
-    return {root: discover(graph, root) for root in map(elected_by, agents)}
+    agents = files.unregistered_agents()
+    graph.load(agents)
+    roots = [elected_by(agent) for agent in agents if graph[agent].is_active]
+    return {root: discover(graph, root) for root in roots}
 
 
 def validate_set(graph: Graph, name: str, others: Sets, *, fences: bool = False) -> Verdict:
     """Discover and validate the set of the unit `name`. `others` are this host's other sets."""
-    if (message := _not_electable(graph, name)) is not None:
+    message = _not_electable(graph, name)
+    if message is not None:
         return Verdict([], _refused(message))
-    taken = {each.name for members in others.values() for each in members}
-    members = discover(graph, name, taken, fences=fences)
-    owners = {
-        lock: root
-        for root, theirs in others.items()
-        for each in theirs
-        if each.starts and (each.role != "mount" or each.name.startswith(DISK))
-        for lock in lock_names(each.name)
-    }
-    shared = {
-        each.name: owners[lock]
-        for each in members
-        for lock in lock_names(each.name) & owners.keys()
-    }
+
+    in_other_sets: set[str] = set()
+    for other_members in others.values():
+        in_other_sets.update(member.name for member in other_members)
+    members = discover(graph, name, in_other_sets, fences=fences)
+    shared = _shared_members(members, others)
     if shared:
-        own = [] if name in shared else [each for each in members if each.name not in shared]
-        idle = {unit for unit, owner in shared.items() if graph[owner].has_ended}
-        refusal = _refused(_overlap(graph, name, *next(iter(shared.items()))))
-        return Verdict(own, refusal, shared_units=[each for each in members if each.name in idle])
+        return _refuse_overlap(graph, name, members, shared)
+
     try:
         check_loaded(name, graph[name].load)
     except Failure as failure:
         return Verdict(members, failure, can_continue=True)
-    if (message := _unbound_units_refusal(graph, [each.name for each in members])) is not None:
+    message = _unbound_units_refusal(graph, [member.name for member in members])
+    if message is not None:
         return Verdict(members, _refused(message))
-    if (enabled := _enabled(graph, members)) is not None:
-        warning, message = enabled
-        return Verdict(members, _refused(message), can_continue=True, at_boot=warning)
-    return Verdict(members)
+    return _validate_boot(graph, members)
+
+
+def _shared_members(members: Sequence[SetUnit], others: Sets) -> dict[str, str]:
+    """Map each of the `members` that another set starts too to the elected unit of that set.
+
+    Units are compared by their locks, because one IP address can have several unit names. Of the
+    units with the role "mount", only replicated disks count."""
+    owner_of_lock = {}
+    for root, other_members in others.items():
+        for member in other_members:
+            is_plain_mount = member.role == "mount" and not member.name.startswith(DISK)
+            if member.starts and not is_plain_mount:
+                for lock in lock_names(member.name):
+                    owner_of_lock[lock] = root
+
+    shared = {}
+    for member in members:
+        for lock in lock_names(member.name) & owner_of_lock.keys():
+            shared[member.name] = owner_of_lock[lock]
+    return shared
+
+
+def _refuse_overlap(
+    graph: Graph, name: str, members: Sequence[SetUnit], shared: Mapping[str, str]
+) -> Verdict:
+    """Refuse the set of `name`. `shared` is the result of `_shared_members`."""
+    if name in shared:
+        # The elected unit itself belongs to another set, so this agent has nothing to manage.
+        own_members = []
+    else:
+        own_members = [member for member in members if member.name not in shared]
+    # A shared unit is left alone while the other set is running on this host.
+    idle_names = {unit for unit, owner in shared.items() if graph[owner].has_ended}
+    idle = [member for member in members if member.name in idle_names]
+    first_shared = next(iter(shared))
+    message = _overlap_message(graph, name, first_shared, shared[first_shared])
+    return Verdict(own_members, _refused(message), shared_units=idle)
 
 
 def _refused(message: str) -> Failure:
@@ -112,8 +145,11 @@ def _restart_advice(name: str) -> str:
 
 
 def _not_electable(graph: Graph, name: str) -> str | None:
+    """Return why the unit `name` can never be elected, or None if it can."""
     unit = graph[name]
-    if (real := graph.real_name(name)) != name:  # each name has its own lock
+    real = graph.real_name(name)
+    if real != name:
+        # Each name has its own lock, so two hosts could run the unit under different names.
         return (
             f"{name} is an alias of {real}: use {service_for(real)} on all hosts, with"
             f" `systemctl disable --now {service_for(name)} {real}` and"
@@ -124,13 +160,17 @@ def _not_electable(graph: Graph, name: str) -> str | None:
             f"{name} exits when its work is done (Type=oneshot), so it would restart endlessly. To"
             f" run it once for all hosts, use `raftctl once --install {name} --every TIME`"
         )
+    # A target that starts at boot although nobody has enabled it is part of the operating system.
     is_system = name.endswith(".target") and not unit.is_enabled and graph.starts_at_boot(name)
-    if is_system or name.startswith(("raftd@", "raftd.target")):
+    is_raftd = name.startswith(("raftd@", "raftd.target"))
+    if is_system or is_raftd:
         return f"{name} must run on every host: elect a service, or a target of your own"
     return None
 
 
-def _overlap(graph: Graph, name: str, shared: str, other: str) -> str:
+def _overlap_message(graph: Graph, name: str, shared: str, other: str) -> str:
+    """Explain that the sets of the elected units `name` and `other` both have the unit `shared`,
+    and how to resolve that."""
     if shared == name and ip_of(other):
         return (
             f"{name} and {other} are the same address: elect only one of them, and run"
@@ -141,14 +181,16 @@ def _overlap(graph: Graph, name: str, shared: str, other: str) -> str:
             f"{name} already moves with {other}: run"
             f" `systemctl disable --now {service_for(name)}` on all hosts"
         )
-    if lock_names(shared) & lock_names(other):
+    if lock_names(shared) & lock_names(other):  # The shared unit is the other set's elected unit.
         return (
             f"the set of {name} includes {shared}, but {service_for(other)} would give it to"
             f" another host: run `systemctl disable --now {service_for(other)}` on all hosts,"
             f" {_restart_advice(name)}"
         )
-    if graph[f"{AGENT}{name.removesuffix('.service')}.service"].is_active:
-        name, other = sorted((name, other))  # both run, and must get the same advice
+    own_agent = f"{AGENT}{name.removesuffix('.service')}.service"
+    if graph[own_agent].is_active:
+        # Both agents are running and report the overlap, so they must give the same advice.
+        name, other = sorted((name, other))
     return (
         f"{name} and {other} both need {shared}, so it could run on two hosts. To move them"
         f" together, on all hosts: run `systemctl disable --now {service_for(name)}`, add"
@@ -158,83 +200,109 @@ def _overlap(graph: Graph, name: str, shared: str, other: str) -> str:
 
 
 def _unbound_units_refusal(graph: Graph, members: Sequence[str]) -> str | None:
-    """Return a refusal if an elected target starts units that would not stop with it."""
+    """Return a refusal if the elected unit (the first member) is a target, and starts units that
+    would not stop with it. Otherwise, return None."""
     root = members[0]
     if not root.endswith(".target"):
         return None
-    targets = [each for each in members if each.endswith(".target")]
-    loose = set()
-    for target in targets:  # the list grows
-        for name in sorted(set(graph[target].pulls) - {*members, *targets}):
-            if graph[name].load != "loaded" or graph.starts_at_boot(name, members):
-                continue
-            if name.endswith((".service", *TRIGGERS)):
-                loose.add(name)
-            elif name.endswith(".target") and not graph[name].path.startswith(_PACKAGED):
-                targets.append(name)
-    if not loose:
+    unbound = _unbound_units(graph, members)
+    if not unbound:
         return None
-    edits = " and ".join(f"`systemctl edit {each}`" for each in sorted(loose))
+    edits = " and ".join(f"`systemctl edit {name}`" for name in unbound)
     return (
-        f"{root} starts {' and '.join(sorted(loose))}, which would stay behind when it moves: add"
+        f"{root} starts {' and '.join(unbound)}, which would stay behind when it moves: add"
         f" PartOf={root} under [Unit] with {edits} (or enable what may run on every host),"
         f" {_restart_advice(root)}"
     )
 
 
-def _enabled(graph: Graph, members: Sequence[SetUnit]) -> tuple[str, str] | None:
-    """Return a warning and a refusal if a unit would start on a host that boots without the
-    agent."""
+def _unbound_units(graph: Graph, members: Sequence[str]) -> list[str]:
+    """Return the services and triggers outside the set that the set's targets start, directly or
+    through the administrator's other targets. Units that start at boot anyway do not count."""
+    targets = [name for name in members if name.endswith(".target")]
+    unbound = set()
+    for target in targets:  # This also visits the targets that the loop appends.
+        outside = set(graph[target].pulls).difference(members, targets)
+        for name in sorted(outside):
+            if graph[name].load != "loaded" or graph.starts_at_boot(name, members):
+                continue
+            if name.endswith((".service", *TRIGGERS)):
+                unbound.add(name)
+            elif name.endswith(".target") and not graph[name].path.startswith(_PACKAGED):
+                targets.append(name)
+    return sorted(unbound)
+
+
+def _validate_boot(graph: Graph, members: list[SetUnit]) -> Verdict:
+    """Refuse the set if one of its units would start on a host that boots without the agent, and
+    accept it otherwise. The first member is the elected unit."""
     root = members[0].name
-    unit = graph[root]
-    if wrapper := wrapper_of(unit):
-        return _wrapped(root, wrapper)
-    if not (enabled := enabled_units(graph, members)):
-        return None
+    root_unit = graph[root]
+    wrapper = wrapper_of(root_unit)
+    if wrapper:
+        return _refuse_wrapped(members, wrapper)
+    enabled = enabled_units(graph, members)
+    if not enabled:
+        return Verdict(members)
+
     steps = f"`systemctl disable {' '.join(enabled)}`"
-    # A service may rely on its socket, so that must start with it from now on.
-    if sockets := [each for each in enabled if each.endswith(".socket") and each not in unit.pulls]:
+    # A service may rely on its socket. Once the socket is disabled, the service must start it.
+    sockets = [name for name in enabled if name.endswith(".socket") and name not in root_unit.pulls]
+    if sockets:
         steps += f" (if it needs the socket, also `systemctl add-wants {root} {' '.join(sockets)}`)"
     listed = " and ".join(enabled)
-    return (
-        f"{listed} {'are' if enabled[1:] else 'is'} enabled, {_UNGUARDED}: {steps}",
-        f"each host would start {listed} at boot: run {steps}, {_restart_advice(root)}",
-    )
+    verb = "is" if len(enabled) == 1 else "are"
+    warning = f"{listed} {verb} enabled, {_UNGUARDED}: {steps}"
+    message = f"each host would start {listed} at boot: run {steps}, {_restart_advice(root)}"
+    return Verdict(members, _refused(message), can_continue=True, at_boot=warning)
 
 
 def wrapper_of(unit: Unit) -> str:
-    """Return the service that starts this instance on each host, or an empty string."""
-    return min(set(unit.part_of) & set(unit.pulled_by), default="") if unit.is_enabled else ""
+    """Return the service that starts this enabled unit on each host, or an empty string.
+
+    A wrapper both starts and stops the unit, as postgresql.service does with its instances."""
+    if not unit.is_enabled:
+        return ""
+    wrappers = set(unit.part_of) & set(unit.pulled_by)
+    return min(wrappers, default="")
 
 
 def enabled_units(graph: Graph, members: Sequence[SetUnit]) -> list[str]:
-    """Return the members that must be disabled, because they would start the set at boot."""
-    names = [each.name for each in members]
-    enabled = names[:1] if graph[names[0]].is_enabled else []
-    enabled += [each.name for each in members[1:] if _starts_alone(graph, each, names)]
+    """Return the members that must be disabled, because they would start the set at boot.
+
+    These can be the elected unit (the first member), triggers and floating addresses."""
+    names = [member.name for member in members]
+    root = names[0]
+    enabled = []
+    if graph[root].is_enabled:
+        enabled.append(root)
+    for member in members[1:]:
+        if member.role != "trigger" and not member.name.startswith(ADDRESS):
+            continue
+        if graph[member.name].is_enabled and graph.starts_at_boot(member.name, without=names):
+            enabled.append(member.name)
+    # A trigger that starts only a side job, such as the timer of a backup, may stay enabled.
     harmless = side_triggers(graph, names)
-    return [each for each in enabled if each not in harmless]
+    return [name for name in enabled if name not in harmless]
 
 
-def _starts_alone(graph: Graph, member: SetUnit, members: Collection[str]) -> bool:
-    name = member.name
-    is_kind = member.role == "trigger" or name.startswith(ADDRESS)
-    return is_kind and graph[name].is_enabled and graph.starts_at_boot(name, members)
-
-
-def _wrapped(name: str, wrapper: str) -> tuple[str, str]:
-    """Return a warning and a refusal for an instance that a wrapper service starts on each host.
+def _refuse_wrapped(members: list[SetUnit], wrapper: str) -> Verdict:
+    """Refuse a set whose elected unit (the first member) is started by `wrapper` on each host.
 
     Debian's generators enable such instances, and `systemctl disable` does not undo that."""
+    name = members[0].name
     if wrapper == "postgresql.service" and name.startswith("postgresql@"):
-        cluster = name.removeprefix("postgresql@").removesuffix(".service").replace("-", "/", 1)
-        message = (
+        instance = name.removeprefix("postgresql@").removesuffix(".service")
+        cluster = instance.replace("-", "/", 1)  # 15-main has its settings in 15/main.
+        warning = (
             f"{wrapper} starts {name} on each host:"
             f" `echo manual >/etc/postgresql/{cluster}/start.conf`, `systemctl daemon-reload`"
         )
-        return message, f"{message}, {_restart_advice(name)}"
-    message = (
-        f"{wrapper} starts {name} on each host. Elect that instead: `systemctl disable --now"
-        f" {wrapper} {service_for(name)}`, `systemctl enable --now {service_for(wrapper)}`"
-    )
-    return message, message
+        message = f"{warning}, {_restart_advice(name)}"
+    else:
+        warning = (
+            f"{wrapper} starts {name} on each host. Elect that instead: `systemctl disable --now"
+            f" {wrapper} {service_for(name)}`, `systemctl enable --now {service_for(wrapper)}`"
+        )
+        message = warning
+    return Verdict(members, _refused(message), can_continue=True, at_boot=warning)

@@ -22,6 +22,7 @@ from raftd.ha.systemd.unit import ip_of
 DIRECTORY = "/etc/raftd/units"
 GRACE_S = 30.0
 KINDS = ("command", "tcp", "http")
+"""The kinds of health checks. Each is also the name of the setting that has the check's target."""
 NAMES = ("ttl", "stop_time", "fence", "max_crashes", "crash_window", "notify", "notify_timeout")
 CHECK_NAMES = (
     *KINDS,
@@ -41,9 +42,12 @@ _EXAMPLES = {
     "http": "http://localhost/",
     "notify": "/usr/local/bin/on-failover",
 }
-_FENCED_TTL_S, _MIN_FENCED_TTL_S = 30.0, 25.0
+_FENCED_TTL_S = 30.0
+_MIN_FENCED_TTL_S = 25.0
 _DAY_S = 86_400
 _MAX_CRASHES = 100
+_QUOTABLE = r"[\w.,+-]*|[\d.,]+ \w+"
+"""A single word or number, or a number with a unit such as "5 min"."""
 
 
 class CheckSettings(NamedTuple):
@@ -70,9 +74,11 @@ class CheckSettings(NamedTuple):
         The exception is a check of a floating address itself, which cannot test a standby."""
         if self.standby is not None:
             return self.standby
-        ips = filter(None, map(ip_of, units))
-        names_one = any(re.search(rf"\b{re.escape(ip)}\b", self.target) for ip in ips)
-        return are_addresses(units) and not names_one
+        for unit in units:
+            ip = ip_of(unit)
+            if ip and re.search(rf"\b{re.escape(ip)}\b", self.target):
+                return False
+        return are_addresses(units)
 
 
 class CrashLimit(NamedTuple):
@@ -97,25 +103,35 @@ class Settings(NamedTuple):
     """The file explicitly sets the default `grace`, so it is never extended."""
 
     def margins_for(self, units: Collection[str]) -> Margins:
-        """Return the times for the set of these units, provided that its lease can be direct."""
+        """Return the lease's times for the set of these units, provided that the lease can be
+        direct (renewed by the voters without the leader).
+
+        A set of only addresses gets the short ADDRESS_TTL_S, unless the file sets the TTL, the stop
+        time or fencing, or has an exclusive check."""
         margins = self.margins._replace(only_addresses=are_addresses(units))
+        has_own_times = self.pins_ttl or self.margins != Margins()
         is_exclusive = self.check is not None and self.check.exclusive
-        is_default = self.margins == Margins() and not (self.pins_ttl or is_exclusive)
-        if margins.only_addresses and is_default:
+        if margins.only_addresses and not has_own_times and not is_exclusive:
             return margins._replace(ttl_s=ADDRESS_TTL_S)
         return margins
 
 
 def are_addresses(units: Collection[str]) -> bool:
-    """Return whether a set consists of floating addresses, and of targets that group them."""
-    ips = [ip_of(each) for each in units if not each.endswith(".target")]
-    return bool(ips) and all(ips)
+    """Return whether a set has floating addresses, and otherwise only targets that group them."""
+    without_targets = [unit for unit in units if not unit.endswith(".target")]
+    if not without_targets:
+        return False
+    return all(ip_of(unit) for unit in without_targets)
 
 
 def path_of(name: str) -> str:
-    """Return the path of a unit's settings file, whose name may omit the suffix .service."""
-    short, full = (f"{DIRECTORY}/{each}.toml" for each in (name.removesuffix(".service"), name))
-    return full if os.path.lexists(full) and not os.path.lexists(short) else short
+    """Return the path of a unit's settings file. That is app.toml for app.service, unless only
+    app.service.toml exists."""
+    short_path = f"{DIRECTORY}/{name.removesuffix('.service')}.toml"
+    full_path = f"{DIRECTORY}/{name}.toml"
+    if os.path.lexists(full_path) and not os.path.lexists(short_path):
+        return full_path
+    return short_path
 
 
 def load(name: str) -> Settings:
@@ -124,14 +140,19 @@ def load(name: str) -> Settings:
 
 
 def read(name: str) -> dict[str, Any]:
-    """Return the validated contents of a unit's settings file, if it has one. Raises Failure."""
+    """Return the validated contents of a unit's settings file, or an empty table if it has no file.
+    Raises Failure."""
     path = path_of(name)
     try:
         status = os.stat(path)  # noqa: PTH116
-        if status.st_uid not in {0, os.geteuid()} or status.st_mode & 0o022:
+        # The agent runs the file's commands, so no other user may be able to change the file.
+        has_other_owner = status.st_uid not in {0, os.geteuid()}
+        is_writable_by_others = bool(status.st_mode & 0o022)
+        if has_other_owner or is_writable_by_others:
             message = f"{path} is writable by non-root users: run `chown root` and `chmod 644`"
             raise Failure(message, ExitCode.USAGE)
-        from_table(table := toml_file.decode(toml_file.read(path), quotes=False))
+        table = toml_file.decode(toml_file.read(path), quotes=False)
+        from_table(table)  # This only validates the table.
     except FileNotFoundError:
         return {}
     except OSError as error:
@@ -142,53 +163,70 @@ def read(name: str) -> dict[str, Any]:
 
 
 def from_table(table: Mapping[str, Any]) -> Settings:
-    """Validate the decoded contents of a settings file. Raises ValueError."""
-    _check_names(table, (*NAMES, "check"), "")
-    fences = _flag(table, "fence", usual=False)
-    ttl_s = _seconds(table, "ttl", _FENCED_TTL_S if fences else SESSION_TTL_S, MIN_TTL_S, MAX_TTL_S)
+    """Validate the decoded contents of a settings file, and return them. Raises ValueError."""
+    _reject_unknown_names(table, (*NAMES, "check"), "")
+    default = Settings()
+    margins = _margins(table)
+    max_crashes = _count(table, "max_crashes", default.crashes.max_crashes, 0, _MAX_CRASHES)
+    crash_window_s = _seconds(table, "crash_window", default.crashes.window_s, 5, _DAY_S)
+    check = None
+    pins_grace = False
+    if "check" in table:
+        check = _check_section(table["check"])
+        pins_grace = "grace" in table["check"] and check.grace_s == GRACE_S
+    notify = _target("notify", table["notify"]) if "notify" in table else ""
+    notify_timeout_s = _seconds(table, "notify_timeout", default.notify_timeout_s, 0.1, 300)
+    return Settings(
+        margins=margins,
+        check=check,
+        crashes=CrashLimit(max_crashes, crash_window_s),
+        pins_ttl="ttl" in table and margins == default.margins,
+        pins_grace=pins_grace,
+        notify=notify,
+        notify_timeout_s=notify_timeout_s,
+    )
+
+
+def _margins(table: Mapping[str, Any]) -> Margins:
+    """Validate and return the settings `fence`, `ttl` and `stop_time`. Raises ValueError."""
+    fences = _flag(table, "fence", default=False)
+    default_ttl_s = _FENCED_TTL_S if fences else SESSION_TTL_S
+    ttl_s = _seconds(table, "ttl", default_ttl_s, MIN_TTL_S, MAX_TTL_S)
     if fences and ttl_s < _MIN_FENCED_TTL_S:
         raise ValueError(f"with fence = true, ttl must be at least 25 seconds, not {ttl_s:g}")
-    margins = Margins(ttl_s, fences=fences)
+    stop_s = None
     if "stop_time" in table:
-        margins = margins._replace(stop_s=_seconds(table, "stop_time", 0, 0, MAX_TTL_S))
+        stop_s = _seconds(table, "stop_time", 0, 0, MAX_TTL_S)
+    margins = Margins(ttl_s, stop_s, fences)
+    # A stop must begin `term_s` before the lease expires, so the lease must last longer than that.
     if margins.term_s >= margins.ttl_s:
         raise ValueError(f"stop_time must be well below ttl, which is {margins.ttl_s:g} s")
-    crashes = CrashLimit(
-        _count(table, "max_crashes", CrashLimit().max_crashes, 0, _MAX_CRASHES),
-        _seconds(table, "crash_window", CrashLimit().window_s, 5, _DAY_S),
-    )
-    check = _check(table["check"]) if "check" in table else None
-    return Settings(
-        margins,
-        check,
-        crashes,
-        pins_ttl="ttl" in table and margins == Margins(),
-        pins_grace=check is not None and "grace" in table["check"] and check.grace_s == GRACE_S,
-        notify=_target("notify", table["notify"]) if "notify" in table else "",
-        notify_timeout_s=_seconds(table, "notify_timeout", Settings().notify_timeout_s, 0.1, 300),
-    )
+    return margins
 
 
-def _check(table: object) -> CheckSettings:
+def _check_section(table: object) -> CheckSettings:
+    """Validate and return the section [check]. Raises ValueError."""
     if not isinstance(table, dict):
         raise ValueError("check must be a section: [check]")  # noqa: TRY004
-    if misplaced := sorted(table.keys() & set(NAMES)):
-        raise ValueError(f"{misplaced[0]} must come before the line [check]")
-    _check_names(table, CHECK_NAMES, " in [check]")
-    kinds = [each for each in KINDS if each in table]
+    misplaced = table.keys() & set(NAMES)
+    if misplaced:
+        raise ValueError(f"{min(misplaced)} must come before the line [check]")
+    _reject_unknown_names(table, CHECK_NAMES, " in [check]")
+    kinds = [kind for kind in KINDS if kind in table]
     if len(kinds) != 1:
         raise ValueError("[check] needs exactly one of command, tcp and http")
-    usual = CheckSettings(kinds[0], _target(kinds[0], table[kinds[0]]))
-    check = usual._replace(
-        interval_s=_seconds(table, "interval", usual.interval_s, 0.1, _DAY_S),
-        timeout_s=_seconds(table, "timeout", usual.timeout_s, 0.1, _DAY_S),
-        failures=_count(table, "failures", usual.failures, 1),
-        grace_s=_seconds(table, "grace", usual.grace_s, 0, _DAY_S),
-        standby=_flag(table, "standby", usual=False) if "standby" in table else None,
-        verify=_flag(table, "verify", usual=usual.verify),
-        exclusive=_flag(table, "exclusive", usual=usual.exclusive),
-        successes=_count(table, "successes", usual.successes, 1),
-        required=_flag(table, "required", usual=usual.required),
+    kind = kinds[0]
+    default = CheckSettings(kind, _target(kind, table[kind]))
+    check = default._replace(
+        interval_s=_seconds(table, "interval", default.interval_s, 0.1, _DAY_S),
+        timeout_s=_seconds(table, "timeout", default.timeout_s, 0.1, _DAY_S),
+        failures=_count(table, "failures", default.failures, 1),
+        grace_s=_seconds(table, "grace", default.grace_s, 0, _DAY_S),
+        standby=_flag(table, "standby", default=False) if "standby" in table else None,
+        verify=_flag(table, "verify", default=default.verify),
+        exclusive=_flag(table, "exclusive", default=default.exclusive),
+        successes=_count(table, "successes", default.successes, 1),
+        required=_flag(table, "required", default=default.required),
     )
     if check.exclusive and not check.required:
         raise ValueError(
@@ -198,58 +236,82 @@ def _check(table: object) -> CheckSettings:
     return check
 
 
-def _count(table: Mapping[str, Any], key: str, usual: int, low: int, high: int = 0) -> int:
-    value = table.get(key, usual)
-    if type(value) is not int or value < low or 0 < high < value:
-        limits = f"from {low} to {high}" if high else f"from {low}"
-        raise ValueError(f"{key} must be a whole number {limits}, not {_quoted(value)}")
-    return value
+def _count(
+    table: Mapping[str, Any], key: str, default: int, low: int, high: int | None = None
+) -> int:
+    """Return a setting that is an integer from `low` to `high`, if given. Raises ValueError."""
+    value = table.get(key, default)
+    # isinstance would also accept true and false.
+    if type(value) is int and value >= low and (high is None or value <= high):
+        return value
+    limits = f"from {low}" if high is None else f"from {low} to {high}"
+    raise ValueError(f"{key} must be a whole number {limits}, not {_quoted(value)}")
 
 
-def _flag(table: Mapping[str, Any], key: str, *, usual: bool) -> bool:
-    if not isinstance(value := table.get(key, usual), bool):
+def _flag(table: Mapping[str, Any], key: str, *, default: bool) -> bool:
+    """Return a setting that is true or false. Raises ValueError."""
+    value = table.get(key, default)
+    if not isinstance(value, bool):
         raise ValueError(f"{key} must be true or false, not {_quoted(value)}")  # noqa: TRY004
     return value
 
 
 def _target(kind: str, value: object) -> str:
+    """Return the command, address or URL in the setting `kind`, which is "notify" or one of KINDS.
+    For "tcp", a bare port means localhost. Raises ValueError."""
     if kind == "tcp" and str(value).isdecimal():
         value = f"localhost:{value}"
-    text = value.strip() if isinstance(value, str) and "\0" not in value else ""
-    if text and (kind in {"command", "notify"} or _is_address(kind, text)):
+    text = ""
+    if isinstance(value, str) and "\0" not in value:
+        text = value.strip()
+    is_command = kind in {"command", "notify"}
+    if text and (is_command or _is_address(kind, text)):
         return text
     advice = ", without credentials: use a command to send them" if "@" in text else ""
     raise ValueError(f'{kind} must look like "{_EXAMPLES[kind]}"{advice}')
 
 
 def _is_address(kind: str, text: str) -> bool:
+    """Return whether `text` is HOST:PORT if `kind` is "tcp", and otherwise an HTTP or HTTPS URL. It
+    must have no user name, and only printable ASCII characters other than the space."""
     try:
         url = urlsplit(f"//{text}" if kind == "tcp" else text)
-        port = url.port
+        port = url.port  # This raises ValueError for an invalid port.
     except ValueError:
         return False
-    if not url.hostname or url.username or not all("!" <= each <= "~" for each in text):
+    is_visible_ascii = all("!" <= character <= "~" for character in text)
+    if not url.hostname or url.username or not is_visible_ascii:
         return False
-    return bool(port) and not url.path if kind == "tcp" else url.scheme in {"http", "https"}
+    if kind == "tcp":
+        return bool(port) and not url.path
+    return url.scheme in {"http", "https"}
 
 
-def _check_names(table: Mapping[str, Any], names: Collection[str], where: str) -> None:
-    if unknown := sorted(table.keys() - set(names)):
+def _reject_unknown_names(table: Mapping[str, Any], names: Collection[str], where: str) -> None:
+    """Raise ValueError if the table has a key that is not in `names`. `where` identifies the
+    section in the message."""
+    unknown = table.keys() - set(names)
+    if unknown:
         known = ", ".join(names)
-        raise ValueError(f"unknown setting {_quoted(unknown[0])}{where}: use one of {known}")
+        raise ValueError(f"unknown setting {_quoted(min(unknown))}{where}: use one of {known}")
 
 
 def _quoted(value: object) -> str:
-    """Quote a name or a value, unless it could be a misplaced URL or command."""
-    return repr(value) if re.fullmatch(r"[\w.,+-]*|[\d.,]+ \w+", str(value)) else "'...'"
+    """Quote a name or a value for an error message, or return '...' if it could be a misplaced URL
+    or command, which may contain a password."""
+    return repr(value) if re.fullmatch(_QUOTABLE, str(value)) else "'...'"
 
 
-def _seconds(table: Mapping[str, Any], key: str, usual: float, low: float, high: float) -> float:
-    value = table.get(key, usual)
+def _seconds(table: Mapping[str, Any], key: str, default: float, low: float, high: float) -> float:
+    """Return a duration from `low` to `high` seconds, rounded to milliseconds. The setting is a
+    number of seconds, or a text such as "90s". Raises ValueError."""
+    value = table.get(key, default)
     try:
         seconds = value if type(value) in {int, float} else quantities.duration_s(str(value))
     except ValueError as error:
-        reason = error if _quoted(value) == repr(value) else "use a duration such as 90s or 1h30min"
+        # The parser's message quotes the value, so it is used only if the value may be shown.
+        may_be_shown = _quoted(value) == repr(value)
+        reason = error if may_be_shown else "use a duration such as 90s or 1h30min"
         raise ValueError(f"{key}: {reason}") from None
     if not low <= seconds <= high:
         raise ValueError(f"{key} must be from {low:g} to {high:g} seconds, not {value!r}")
