@@ -15,7 +15,11 @@ from contextlib import suppress
 
 _MAX_BYTES = 1 << 24
 _CREDENTIAL = (
-    r"""(?:[:=]|[&;]\b|\s-p|(?:\s-[apwP]|--pass\w*|Bearer|Basic)\s)\s*['"]?([^\s'"@:=/&;]{4,})"""
+    r"(?:[:=]"  # user:password or NAME=password
+    r"|[&;]\b"  # the rest of an unquoted password, which the shell takes for a command
+    r"|\s-p"  # -ppassword
+    r"|(?:\s-[apwP]|--pass\w*|Bearer|Basic)\s)"  # an option or an HTTP scheme, and a space
+    r"""\s*['"]?([^\s'"@:=/&;]{4,})"""  # the password itself
 )
 """Finds the parts of a command that could be a password."""
 _killed: list[int] = []
@@ -30,6 +34,7 @@ class Command:
 
     def __init__(self, work: Callable[[], object]) -> None:
         self.status: int | None = None
+        """The exit status, or the number of the fatal signal. None until the exit is noticed."""
         self.problem = ""
         self._pid = 0
         self._errors = _file_in_memory()  # a pipe could fill up
@@ -40,7 +45,12 @@ class Command:
             self.problem = os.strerror(error.errno or 0)
 
     def _fork(self, work: Callable[[], object]) -> int:
-        if pid := os.fork():
+        """Start a child that runs `work`, and return its PID. Only the parent returns.
+
+        Unless `work` executes another program, the child exits with status 0. If `work` raises an
+        exception, the child prints it to standard error and exits with status 1."""
+        pid = os.fork()
+        if pid:
             return pid
         status = 1
         try:
@@ -49,26 +59,34 @@ class Command:
             # A child that hangs must not keep the agent's session or its file locks.
             os.closerange(3, os.sysconf("SC_OPEN_MAX"))
             os.unsetenv("NOTIFY_SOCKET")
+            # Another program would inherit the agent's blocked signals and the ignored SIGPIPE.
             signal.pthread_sigmask(signal.SIG_SETMASK, ())
             signal.signal(signal.SIGPIPE, signal.SIG_DFL)
             work()
             status = 0
         except Exception as error:
-            os.write(2, str(getattr(error, "strerror", None) or error).encode())
+            reason = getattr(error, "strerror", None) or error
+            os.write(2, str(reason).encode())
         finally:
             os._exit(status)
 
     def _prepare_child(self) -> None:
+        """Give the child its own process group and a normal priority, and discard its standard
+        output. This runs in the child."""
         os.setsid()
-        os.nice(max(0, -os.nice(0)))  # do not inherit the agent's raised priority
-        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
+        niceness = os.nice(0)
+        os.nice(max(0, -niceness))  # Undo the agent's raised priority, which is negative niceness.
+        null = os.open(os.devnull, os.O_WRONLY)
+        os.dup2(null, 1)
 
     def has_exited(self) -> bool:
+        """Return whether the child has exited, and set `status` if it has."""
         if self.status is None:
-            # The child stays a zombie until `close`, so its PID cannot be reused.
+            # With WNOWAIT, the child stays a zombie until `close`, so its PID cannot be reused.
             flags = os.WEXITED | os.WNOWAIT | os.WNOHANG
-            if (ended := os.waitid(os.P_PID, self._pid, flags)) is not None:
-                self.status = ended.si_status
+            exit_info = os.waitid(os.P_PID, self._pid, flags)
+            if exit_info is not None:
+                self.status = exit_info.si_status
         return self.status is not None
 
     def close(self) -> str:
@@ -76,14 +94,13 @@ class Command:
         if self._pid:
             os.kill(self._pid, signal.SIGKILL)
             self._kill_children()
-            _killed[:] = [
-                pid for pid in (*_killed, self._pid) if not os.waitpid(pid, os.WNOHANG)[0]
-            ]
+            _killed[:] = _reap([*_killed, self._pid])
         if self.status is None:
             self.status = signal.SIGKILL
         return _read_and_close(self._errors)
 
     def _kill_children(self) -> None:
+        """Kill the child's process group, if it has one."""
         with suppress(ProcessLookupError):
             os.killpg(self._pid, signal.SIGKILL)
 
@@ -93,11 +110,13 @@ class HookCommand(Command):
     processes continue, because they may be delivering mail."""
 
     def _prepare_child(self) -> None:
+        """Send both of the child's outputs to the journal, which is the agent's standard output."""
         os.dup2(1, 2)
-        super()._prepare_child()
+        super()._prepare_child()  # This redirects standard output to /dev/null.
         os.dup2(2, 1)
 
     def _kill_children(self) -> None:
+        """Kill the command's background processes only if the command itself has not exited."""
         if self.status is None:
             super()._kill_children()
 
@@ -111,11 +130,15 @@ class SystemctlCommand(Command):
         super().__init__(lambda: os.execvp("systemctl", ["systemctl", *words]))  # noqa: S606, S607
 
     def _prepare_child(self) -> None:
+        """Collect the child's standard output separately from its error messages."""
         os.dup2(self._output, 1)
 
     def close(self) -> str:
-        """Return the standard output. systemd still completes any job that has been requested."""
-        self._log(super().close().strip() or self.problem)
+        """Kill systemctl, pass its error messages to `log`, and return its standard output.
+
+        systemd still completes any job that has been requested."""
+        errors = super().close().strip()
+        self._log(errors or self.problem)
         return _read_and_close(self._output)
 
 
@@ -132,33 +155,50 @@ def execute_shell(script: str, **variables: str) -> None:
 
 def redacted(output: str, script: str) -> str:
     """Return a script's output without those parts of the script that could be a password."""
-    for secret in sorted(re.findall(_CREDENTIAL, script), key=len)[::-1]:
+    secrets = sorted(re.findall(_CREDENTIAL, script), key=len)
+    for secret in reversed(secrets):  # The longest comes first, because it may contain another.
         output = output.replace(secret, "***")
     return output
 
 
 def execute_redacted(script: str, **variables: str) -> None:
-    """Like `execute_shell`, but another process redacts the output for as long as there is any."""
+    """Replace this child process with a shell, like `execute_shell`, and hide passwords.
+
+    If the script may contain a password, its output passes through a second process that redacts
+    each line. That process runs until the script and its background processes close the pipe."""
     if re.search(_CREDENTIAL, script):
         source, sink = os.pipe()
-        if not os.fork():
+        if os.fork() == 0:
             os.close(sink)
             with os.fdopen(source, errors="replace") as lines:
                 while line := lines.readline(_MAX_BYTES):
                     os.write(1, redacted(line, script).encode())
-            return
+            return  # `Command._fork` makes this second process exit.
         os.dup2(sink, 1)
         os.dup2(sink, 2)
     execute_shell(script, **variables)
 
 
+def _reap(pids: list[int]) -> list[int]:
+    """Reap those of the children that have exited, and return the others."""
+    remaining = []
+    for pid in pids:
+        reaped_pid, _status = os.waitpid(pid, os.WNOHANG)
+        if not reaped_pid:
+            remaining.append(pid)
+    return remaining
+
+
 def _file_in_memory() -> int:
+    """Return the descriptor of a new file that has no name and uses no disk."""
     if hasattr(os, "memfd_create"):  # a Python that is built for old kernels lacks it
         return os.memfd_create("output")
     return os.open("/dev/shm", os.O_TMPFILE | os.O_RDWR, 0o600)  # noqa: S108 - it has no name
 
 
 def _read_and_close(file: int) -> str:
-    data = os.pread(file, min(os.fstat(file).st_size, _MAX_BYTES), 0)
+    """Return the first `_MAX_BYTES` of a file as text, and close the descriptor."""
+    size = min(os.fstat(file).st_size, _MAX_BYTES)
+    data = os.pread(file, size, 0)
     os.close(file)
     return data.decode(errors="replace")

@@ -15,12 +15,16 @@ _MAX_LINE_BYTES = 65_536
 
 
 def probe(settings: CheckSettings, *, keeps_stdout: bool = True) -> Callable[[], object]:
-    """Return a probe to run in a child process. It raises or exits nonzero if the check fails."""
+    """Return a probe to run in a child process. It raises or exits nonzero if the check fails.
+
+    Only the child's standard error is collected. With `keeps_stdout`, a command's standard output
+    goes there too."""
     if settings.kind == "http":
         return _http_probe(settings.target, verify=settings.verify)
     if settings.kind == "tcp":
         host, _, port = settings.target.rpartition(":")
-        return lambda: _connect(host.strip("[]"), int(port)).close()
+        host = host.strip("[]")  # An IPv6 address is written in brackets.
+        return lambda: _connect(host, int(port)).close()
 
     def run() -> None:
         if keeps_stdout:
@@ -36,47 +40,66 @@ def _connect(host: str, port: int) -> socket.socket:
 
 
 def _http_probe(target: str, *, verify: bool) -> Callable[[], None]:
-    """Return a probe that reads only the HTTP status. http.client would cost each agent 3 MiB."""
+    """Return a probe that requests the URL `target`, and passes if the status is 2xx or 3xx.
+
+    It reads only the status, because http.client would cost each agent 3 MiB."""
     url = urlsplit(target)
-    host, is_encrypted = url.hostname or "", url.scheme == "https"
-    encrypt = _encryption(host, verify=verify) if is_encrypted else lambda connection: connection
-    path = (url.path or "/") + (f"?{url.query}" if url.query else "")
+    host = url.hostname or ""
+    default_port = 80
+    encrypt = None
+    if url.scheme == "https":
+        default_port = 443
+        encrypt = _encryption(host, verify=verify)
+    path = url.path or "/"
+    if url.query:
+        path += f"?{url.query}"
     request = f"GET {path} HTTP/1.1\r\nHost: {url.netloc}\r\nConnection: close\r\n\r\n"
 
     def get() -> None:
-        connection = encrypt(_connect(host, url.port or (443 if is_encrypted else 80)))
+        connection = _connect(host, url.port or default_port)
+        if encrypt is not None:
+            connection = encrypt(connection)
         connection.sendall(request.encode())
-        if not 200 <= (status := _status(connection.makefile("rb"))) < 400:
+        status = _status(connection.makefile("rb"))
+        if not 200 <= status < 400:
             raise OSError(f"HTTP status {status}")
 
     return get
 
 
 def _status(response: BinaryIO) -> int:
-    """Return the status of the first response that is not informational. Raises OSError."""
+    """Return the status of the first response that is not informational (1xx). Raises OSError."""
     while True:
-        words = response.readline(_MAX_LINE_BYTES).split()
+        words = response.readline(_MAX_LINE_BYTES).split()  # such as HTTP/1.1 200 OK
+        if not words:
+            raise OSError("the server sent no response")
         if len(words) < 2 or not words[0].startswith(b"HTTP/") or not words[1].isdigit():
-            raise OSError("the response is not HTTP" if words else "the server sent no response")
-        if not 100 <= (status := int(words[1])) < 200:
+            raise OSError("the response is not HTTP")
+        status = int(words[1])
+        if not 100 <= status < 200:
             return status
+        # Skip the headers of the informational response, which end with an empty line.
         while response.readline(_MAX_LINE_BYTES).strip():
             pass
 
 
 def _encryption(host: str, *, verify: bool) -> Callable[[socket.socket], socket.socket]:
+    """Return a function that starts TLS on a connection to `host`. With `verify`, it raises OSError
+    unless the server's certificate is trusted and valid for `host`."""
     import ssl  # noqa: PLC0415 - it needs memory
 
     def encrypt(connection: socket.socket) -> socket.socket:
-        # The file with all authorities would cost each probe far more CPU time than the directory.
-        authorities = (
-            None if "SSL_CERT_FILE" in os.environ else ssl.get_default_verify_paths().capath
-        )
-        context = ssl.create_default_context(capath=authorities)
-        # As curl does. Python's own choice differs from 3.13 on, and refuses many private CAs.
+        # Loading the file with all CAs would cost each probe far more CPU time than a lookup in the
+        # directory of CAs. The defaults apply only if the administrator has chosen a file.
+        ca_directory = None
+        if "SSL_CERT_FILE" not in os.environ:
+            ca_directory = ssl.get_default_verify_paths().capath
+        context = ssl.create_default_context(capath=ca_directory)
+        # These are curl's flags. From 3.13 on, Python's defaults refuse many private CAs.
         context.verify_flags = ssl.VERIFY_X509_TRUSTED_FIRST | ssl.VERIFY_X509_PARTIAL_CHAIN
         if not verify:
-            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+            context.check_hostname = False
+            context.verify_mode = ssl.CERT_NONE
         try:
             return context.wrap_socket(connection, server_hostname=host.encode())
         except ssl.SSLCertVerificationError as error:
