@@ -29,7 +29,8 @@
 
 These are in /etc because generators run before a separate /var is mounted. A running
 agent uses them and the unit files only through `Host.etc`, because their file system may hang.
-raftd.ha.fence.files describes the files that the agent shares with the watchdog daemon.
+raftd.ha.fence.files describes the files that the agent shares with the watchdog daemon, and
+`HostFiles` reads those of other programs. A hold is the record of maintenance mode.
 """
 
 # ruff: noqa: PTH101, PTH103, PTH105, PTH108, PTH110, PTH112, PTH115, PTH116, PTH123, PTH211
@@ -39,16 +40,12 @@ from __future__ import annotations
 
 import fcntl
 import os
-import re
-import stat
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
 from raftd.ha.base.margins import Margins
-from raftd.ha.base.mount_table import read_mounts
 from raftd.ha.base.plain_files import (
-    DRBD_MAJOR,
     names_in,
     numbers_in,
     overwrite,
@@ -57,24 +54,14 @@ from raftd.ha.base.plain_files import (
     sync_directory,
     text_of,
 )
-from raftd.ha.fence.files import FenceFiles
 from raftd.ha.local import settings
+from raftd.ha.local.host_files import PERMANENT_UNITS, RUNTIME_UNITS, HostFiles
 from raftd.ha.systemd.storage import HELPER, Storage
-from raftd.ha.systemd.unit import AGENT, TRIGGERS, address_of, disk_of, elected_by
-from raftd.ha.systemd.unit_set import ALIAS, NEEDS_A_PATH, SetUnit
+from raftd.ha.systemd.unit import AGENT, address_of, elected_by
+from raftd.ha.systemd.unit_set import SetUnit
 
 TOP = ""
 """The prefix of all paths, which tests replace."""
-_UNIT_FILES = ("/etc/systemd/system", "/run/systemd/system", "/lib/systemd/system")
-_NAMES_A_UNIT = re.compile(r"^\s*(?:PartOf|Unit|Service)\s*=(.*)", re.MULTILINE)
-_ALIASES = re.compile(r"^\s*Alias\s*=(.*)", re.MULTILINE)
-_NEEDS_A_PATH = re.compile(
-    r"^\s*(?:RequiresMountsFor|(?:Working|Root|State|Cache|Logs)Directory)\s*=|\.mount\b",
-    re.MULTILINE,
-)
-_PROGRAMS = ("/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin")
-_MAC = re.compile(r"(?:[0-9a-f]{2}:){5}[0-9a-f]{2}")
-_INVOCATION = "invocation:"
 _INSTALLED_NS = os.stat(__file__).st_ctime_ns
 """When this version was installed. It is read once, because an upgrade may remove the file."""
 
@@ -87,8 +74,10 @@ class SavedLease(NamedTuple):
     margins: Margins
 
 
-class Files(FenceFiles):
-    """Reads and writes the files of one agent. Methods that write raise OSError."""
+class Files(HostFiles):
+    """Reads and writes the files of one agent. Methods that write raise OSError.
+
+    `_name` is the elected unit, `_run` is /run/raftd-elect, and `_saved` is /etc/raftd/elected."""
 
     def __init__(self, name: str, top: str | None = None) -> None:
         super().__init__(name, TOP if top is None else top)
@@ -97,7 +86,9 @@ class Files(FenceFiles):
         self._holder = f"{self._saved}/{name}.holder"
         self._is_held = bool(numbers_in(self._hold))
         self._is_hold_synced = False
+        """Whether this process has made the hold file, or its absence, durable."""
         self._addresses = _addresses_in(Files.members(self))
+        """The set's floating addresses, such as 192.0.2.10-24."""
         self._linked: set[str] = set()
         """The addresses that this process has linked to its lease since the set was started."""
 
@@ -106,93 +97,130 @@ class Files(FenceFiles):
     def save_lease(self, saved_lease: SavedLease, *, permits: bool) -> None:
         """Save the lease and its deadline. Open the start guard if `permits`, or else close it."""
         lease, until, margins = saved_lease
+        until_ms = 0 if until is None else until * 1000
+        ttl_ms = margins.ttl_s * 1000
         stop_ms = -1 if margins.stop_s is None else margins.stop_s * 1000
-        numbers = (lease, (until or 0) * 1000, margins.ttl_s * 1000, stop_ms)
         if margins.fences:
             overwrite(f"{self._permit}.fenced", b"%20d" % lease)
+
+        # The files are overwritten in place, so their fields have fixed widths.
+        record = b"%20d %20d %6d %6d" % (lease, until_ms, ttl_ms, stop_ms)
+        # The newline tells the set's addresses to enforce the deadline.
         end = b"" if until is None or self._is_held else b"\n"
-        overwrite(f"{self._permit}.lease", b"%20d %20d %6d %6d" % numbers + end)
+        overwrite(f"{self._permit}.lease", record + end)
         self._link(set() if until is None else self._addresses)
-        overwrite(self._permit, b"%20d %20d" % numbers[:2] if permits else b"")
+
+        permit = b"%20d %20d" % (lease, until_ms) if permits else b""
+        overwrite(self._permit, permit)
 
     def _link(self, addresses: set[str]) -> None:
-        """Let the processes of these addresses find and read the lease file."""
-        for each in addresses - self._linked:
+        """Point the deadline link of each of these addresses to this agent's lease file, and let
+        the address processes read that file. Addresses from the previous call are skipped."""
+        for address in addresses - self._linked:
             os.chmod(f"{self._permit}.lease", 0o644)
-            remove(new := f"{self._permit}.link")
-            os.symlink(f"{self._name}.lease", new)
-            os.replace(new, f"{self._run}/{each}.deadline")
+            # Renaming a new link replaces any existing link atomically.
+            new_link = f"{self._permit}.link"
+            remove(new_link)
+            os.symlink(f"{self._name}.lease", new_link)
+            os.replace(new_link, f"{self._run}/{address}.deadline")
         self._linked = addresses
 
     def _unlink(self, addresses: set[str]) -> None:
-        for each in addresses:
+        """Remove the deadline links of these addresses, unless another set has taken them over."""
+        for address in addresses:
+            link = f"{self._run}/{address}.deadline"
             with suppress(OSError):
-                if os.readlink(link := f"{self._run}/{each}.deadline") == f"{self._name}.lease":
+                if os.readlink(link) == f"{self._name}.lease":
                     os.unlink(link)
 
     def load_lease(self) -> SavedLease | None:
-        """Return the lease that `save_lease` has saved, or None if there is none."""
-        own, permit = numbers_in(f"{self._permit}.lease"), numbers_in(self._permit)
-        if len(permit) == 2 and permit[:1] != own[:1]:  # written by an agent of raftd 0.1
-            return SavedLease(permit[0], permit[1] / 1000, Margins())
-        if len(own) != 4:
+        """Return the lease that `save_lease` or an agent of raftd 0.1 has saved, or None."""
+        record = numbers_in(f"{self._permit}.lease")
+        permit = numbers_in(self._permit)
+        if len(permit) == 2:
+            lease, until_ms = permit
+            # An agent of raftd 0.1 writes only the permit, so the record lacks its lease.
+            if not record or record[0] != lease:
+                return SavedLease(lease, until_ms / 1000, Margins())
+        if len(record) != 4:
             return None
-        fences = numbers_in(f"{self._permit}.fenced") == own[:1]
-        margins = Margins(own[2] / 1000, None if own[3] < 0 else own[3] / 1000, fences)
-        return SavedLease(own[0], own[1] / 1000 or None, margins)
+
+        lease, until_ms, ttl_ms, stop_ms = record
+        until = None if until_ms == 0 else until_ms / 1000
+        stop_s = None if stop_ms < 0 else stop_ms / 1000
+        fences = numbers_in(f"{self._permit}.fenced") == [lease]
+        return SavedLease(lease, until, Margins(ttl_ms / 1000, stop_s, fences))
 
     def permits(self) -> bool:
+        """Return whether the permit has a lease and a deadline, so that the set may run here."""
         return len(numbers_in(self._permit)) == 2
 
     def register(self) -> None:
+        """Record that an agent manages the set."""
         overwrite(f"{self._permit}.agent", b"")
 
     def is_registered(self) -> bool:
         return os.path.exists(f"{self._permit}.agent")
 
     def retire(self) -> bool:
-        """Clean up when the agent exits. Return whether the unit is still elected on this host."""
+        """Clean up when the agent exits. Return whether the unit is still elected on this host.
+
+        In maintenance mode, all state is kept for the next agent. Otherwise, the lease is
+        forgotten. The set itself is forgotten only if its agent is no longer enabled."""
         remove(f"{self._permit}.agent")
         if self._is_held:
             return True
         self._unlink(self._addresses)
         for suffix in ("lease", "fenced", "settings", "check", "history"):
             remove(f"{self._permit}.{suffix}")
+
         if self._name in self.elected():
+            # The copy of the last valid settings must not outlive the settings file.
             if not os.path.lexists(settings.path_of(self._name)):
                 with suppress(OSError):
                     remove(f"{self._saved}/{self._name}.settings")
             return True
+
         remove(f"{self._permit}.notify")
         for suffix in ("set", "users", "storage", "settings", "holder"):
-            with suppress(OSError):  # the file means nothing without an agent
+            with suppress(OSError):  # A leftover file has no effect without an agent.
                 os.unlink(f"{self._saved}/{self._name}.{suffix}")
-        overwrite(self._permit, b"unelected\n")  # the guards stay until systemd is reloaded
+        # The guards stay until systemd is reloaded. Any text in the permit lets the units start.
+        overwrite(self._permit, b"unelected\n")
         return False
 
     def state(self, kind: str) -> str:
+        """Return the text of `save_state`, or an empty string. `kind` is the file's suffix."""
         return text_of(f"{self._permit}.{kind}")
 
     def save_state(self, kind: str, text: str) -> None:
-        """Save a text for the next process. If that fails, no outdated text is left."""
-        if not (text and self._publish(f"{self._name}.{kind}", text)):
-            with suppress(OSError):
-                remove(f"{self._permit}.{kind}")
+        """Save a text for the next process. If the text is empty or cannot be written, remove the
+        file, so that no outdated text is left."""
+        if text and self._publish(f"{self._name}.{kind}", text):
+            return
+        with suppress(OSError):
+            remove(f"{self._permit}.{kind}")
 
     def saved_settings(self) -> str:
-        """Return the text of `save_settings`. It has commands, so no other user may have access."""
+        """Return the text of `save_settings`, or an empty string.
+
+        The settings contain commands that the agent runs, so the file is ignored if another user
+        owns it or has access to it."""
+        path = f"{self._saved}/{self._name}.settings"
         with suppress(OSError):
-            found = os.stat(path := f"{self._saved}/{self._name}.settings")
-            if found.st_uid == os.geteuid() and not found.st_mode & 0o077:
+            status = os.stat(path)
+            if status.st_uid == os.geteuid() and not status.st_mode & 0o077:
                 return text_of(path)
         return ""
 
     def save_settings(self, text: str) -> None:
+        """Save the last valid settings durably for the next boot, unless they are unchanged."""
         if text != self.saved_settings():
             self._create_directory()
             replace_file(f"{self._saved}/{self._name}.settings", text.encode(), 0o600, sync=True)
 
     def shared_result(self, name: str) -> str:
+        """Return the query result that any agent has shared under `name`, or an empty string."""
         return text_of(f"{self._run}/{name}.news")
 
     def save_shared_result(self, name: str, text: str) -> None:
@@ -200,6 +228,7 @@ class Files(FenceFiles):
         self._publish(f"{name}.news", text)
 
     def _publish(self, file: str, text: str) -> bool:
+        """Atomically replace a file in /run that only root can read. Return False on failure."""
         with suppress(OSError):
             replace_file(f"{self._run}/{file}", text.encode(), 0o600, sync=False)
             return True
@@ -208,10 +237,13 @@ class Files(FenceFiles):
     # ---- holds
 
     def hold(self) -> int | None:
-        return next(iter(numbers_in(self._hold)), None)
+        """Return the lease of the hold on this host, or None outside maintenance mode."""
+        numbers = numbers_in(self._hold)
+        return numbers[0] if numbers else None
 
     def save_hold(self, lease: int | None) -> None:
-        """Make the hold, or its end, durable. After a success, a repeated call writes nothing."""
+        """Make the hold durable, or its end if `lease` is None. After a success, a repeated call
+        writes nothing."""
         if lease != self.hold():
             self._is_hold_synced = False
             if lease is None:
@@ -219,74 +251,109 @@ class Files(FenceFiles):
             else:
                 self._replace(self._hold, f"{lease}\n", sync=True)
                 self._is_hold_synced = True
+        # A removal needs this sync. So does a file that is already as requested, because an
+        # earlier call or process may have failed after changing it.
         if not self._is_hold_synced:
             self._create_directory()
             sync_directory(self._saved)
             self._is_hold_synced = True
 
     def remote_hold(self) -> str:
+        """Return the record of a hold on another host, or an empty string."""
         return text_of(self._holder).strip()
 
     def save_remote_hold(self, text: str) -> None:
+        """Save the record of a hold on another host, or remove the record if `text` is empty."""
         if text:
             self._replace(self._holder, f"{text}\n", sync=True)
         else:
             remove(self._holder)
 
     def mark_held(self, *, is_held: bool) -> None:
-        """Tell the set's addresses whether their deadline is suspended."""
+        """Tell the set's addresses whether maintenance mode suspends their deadline. They learn
+        that from the lease file, so it is written again."""
         self._is_held = is_held
-        if (saved_lease := self.load_lease()) is not None:
+        saved_lease = self.load_lease()
+        if saved_lease is not None:
             self.save_lease(saved_lease, permits=self.permits())
 
     # ---- sets
 
     def members(self, name: str | None = None) -> list[SetUnit]:
-        """Return the saved members of a set, or only its elected unit if it was never saved."""
+        """Return the saved members of a set, or only its elected unit if it was never saved.
+        `name` is the elected unit, and defaults to this agent's."""
         name = name or self._name
-        if not os.path.exists(path := f"{self._saved}/{name}.set"):
+        path = f"{self._saved}/{name}.set"
+        if not os.path.exists(path):
             return [SetUnit(name, "elected")]
-        rows = [line.split(" ") for line in text_of(path).splitlines()]
-        return [SetUnit(row[0], row[1], row[2] == "1", row[3]) for row in rows if len(row) == 4]
+        members = []
+        for line in text_of(path).splitlines():
+            fields = line.split(" ")
+            if len(fields) == 4:
+                unit, role, starts, group = fields
+                members.append(SetUnit(unit, role, starts == "1", group))
+        return members
 
     def other_sets(self) -> dict[str, list[SetUnit]]:
-        return {name: self.members(name) for name in sorted(self.elected() - {self._name})}
+        """Return the saved members of this host's other sets, by their elected units."""
+        others = self.elected() - {self._name}
+        return {name: self.members(name) for name in sorted(others)}
 
     def sets_with(self, unit: str) -> list[str]:
         """Return the elected units of this host whose sets contain `unit`."""
-        return [n for n in sorted(self.elected()) if any(m.name == unit for m in self.members(n))]
+        roots = []
+        for root in sorted(self.elected()):
+            member_names = [member.name for member in self.members(root)]
+            if unit in member_names:
+                roots.append(root)
+        return roots
 
     def update_members(self, members: Sequence[SetUnit]) -> None:
-        """Publish the deadline to the addresses among these members, from the next `save_lease`."""
-        former, self._addresses = self._addresses, _addresses_in(members)
-        self._unlink(former - self._addresses)
+        """Note the addresses among these members, which the next `save_lease` links to the lease
+        file. Remove the links of the addresses that have left the set."""
+        previous_addresses = self._addresses
+        self._addresses = _addresses_in(members)
+        self._unlink(previous_addresses - self._addresses)
 
     def save(self, members: Sequence[SetUnit], others: dict[str, list[SetUnit]]) -> bool:
-        """Save the set. Return False if it must be validated again, because the other sets no
-        longer equal `others`."""
+        """Save the set, unless it is unchanged. `others` are the other sets against which the
+        caller has validated it. Return False if they have changed since, so that the set must be
+        validated again."""
         path = f"{self._saved}/{self._name}.set"
-        text = "".join(f"{m.name} {m.role} {m.starts:d} {m.group}\n" for m in members)
+        text = "".join(
+            f"{member.name} {member.role} {member.starts:d} {member.group}\n" for member in members
+        )
         if text and text == text_of(path):
             return True
         os.makedirs(self._run, exist_ok=True)
-        with open(os.open(f"{self._run}/sets.lock", os.O_RDONLY | os.O_CREAT, 0o600), "rb") as lock:
+        descriptor = os.open(f"{self._run}/sets.lock", os.O_RDONLY | os.O_CREAT, 0o600)
+        with open(descriptor, "rb") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             if self.other_sets() != others:
                 return False
             self._replace(path, text, sync=False)
-            return self.other_sets() == others  # agents of 0.4.0 and earlier do not take this lock
+            # Agents of 0.4.0 and earlier do not take the lock, and may have saved a set meanwhile.
+            return self.other_sets() == others
 
     def save_users(self, users: dict[str, str]) -> None:
+        """Save the units outside the set that require one of its mounts, each with the kind of its
+        guard, unless they are unchanged."""
         path = f"{self._saved}/{self._name}.users"
         text = "".join(f"{unit} {guard}\n" for unit, guard in users.items())
         if text != text_of(path):
             self._replace(path, text, sync=False)
 
     def storage_units(self, name: str | None = None) -> list[SetUnit]:
-        """Return the saved `Storage.guarded` of a set."""
-        text = text_of(f"{self._saved}/{name or self._name}.storage")
-        rows = [line.split(" ") for line in text.splitlines()]
-        return [SetUnit(row[0], HELPER, group=row[1]) for row in rows if len(row) == 2]
+        """Return the saved storage helpers and devices that have a set's guard. `name` is the
+        elected unit, and defaults to this agent's."""
+        name = name or self._name
+        units = []
+        for line in text_of(f"{self._saved}/{name}.storage").splitlines():
+            fields = line.split(" ")
+            if len(fields) == 2:
+                unit, group = fields
+                units.append(SetUnit(unit, HELPER, group=group))
+        return units
 
     def save_storage(self, storage: Storage) -> None:
         """Save the guarded units. Also withdraw other sets' guards from the shared units, because
@@ -304,152 +371,78 @@ class Files(FenceFiles):
 
     def registered(self) -> set[str]:
         """Return the units whose agents are running."""
-        return {each[:-6] for each in names_in(self._run) if each.endswith(".agent")}
+        return _names_with_suffix(self._run, ".agent")
 
     def elected(self) -> set[str]:
         """Return the units whose agents are enabled, are running or have a hold. The generator
         uses the same rule."""
-        found = self.registered()
-        found |= {each[:-5] for each in names_in(self._saved) if each.endswith(".hold")}
-        return found.union(*map(self._enabled_in, _UNIT_FILES[:2]))
+        units = self.registered()
+        units |= _names_with_suffix(self._saved, ".hold")
+        units |= self._enabled_in(PERMANENT_UNITS)
+        units |= self._enabled_in(RUNTIME_UNITS)
+        return units
 
     def is_enabled(self) -> bool:
         """Whether the agent is enabled permanently, so that the set is guarded at the next boot."""
-        return self._name in self._enabled_in(_UNIT_FILES[0])
+        return self._name in self._enabled_in(PERMANENT_UNITS)
 
-    def _enabled_in(self, directory: str) -> Iterator[str]:
-        for wants in names_in(top := f"{self._top}{directory}"):
-            if wants.endswith((".wants", ".requires")):
-                yield from map(elected_by, filter(_is_agent, names_in(f"{top}/{wants}")))
+    def _enabled_in(self, directory: str) -> set[str]:
+        """Return the elected units whose agents are enabled in one of systemd's unit directories.
+        `systemctl enable` creates links in subdirectories such as multi-user.target.wants."""
+        path = f"{self._top}{directory}"
+        units: set[str] = set()
+        for entry in names_in(path):
+            if entry.endswith((".wants", ".requires")):
+                links = names_in(f"{path}/{entry}")
+                units.update(elected_by(link) for link in links if _is_agent(link))
+        return units
+
+    # ---- processes of earlier releases
 
     def unregistered_agents(self) -> list[str]:
-        """Return the other agents that are running but have not registered.
+        """Return the services of the other agents that are running but have not registered, as
+        those of raftd 0.1 never do.
 
         An agent that started after this version was installed is omitted, because it is about to
         register. At boot, that applies to all agents."""
-        agents = [e for e in self.started() if _is_agent(e) and self._start_ns(e) < _INSTALLED_NS]
-        names = {each: elected_by(each) for each in agents}
-        known = {f"{self._name}.agent", *names_in(self._run)}
-        return sorted(agent for agent, name in names.items() if f"{name}.agent" not in known)
-
-    # ---- files that other programs have put on this host
-
-    def is_missing(self, program: str, elsewhere: Sequence[str]) -> bool:
-        """Return whether a unit's program is certainly missing. Nothing is assumed about the
-        directories in `elsewhere`, whose content may be different when the unit starts."""
-        paths = [program] if program.startswith("/") else [f"{d}/{program}" for d in _PROGRAMS]
-        unknown = tuple(f"{each}/" for each in elsewhere)
-        if any(each.startswith(unknown) or os.path.exists(each) for each in paths):
-            return False
-        return not any(os.path.realpath(each).startswith(unknown) for each in paths)
-
-    def lacks_device(self, path: str) -> bool:
-        """Return whether systemd would wait for a device. This does not open the device."""
-        path = path.replace("/sys/subsystem/net/devices/", "/sys/class/net/")
-        if not path.startswith(("/dev/", "/sys/class/", "/sys/devices/")):
-            return False  # The name is an alias that only systemd knows.
-        try:
-            status = os.stat(f"{self._top}{path}")
-        except OSError:
-            return True
-        kind = "b" if stat.S_ISBLK(status.st_mode) else "c"
-        number = f"{os.major(status.st_rdev)}:{os.minor(status.st_rdev)}"
-        # udev marks devices that exist but are unusable, such as an incomplete RAID array.
-        properties = text_of(f"{self._top}/run/udev/data/{kind}{number}").splitlines()
-        return "E:SYSTEMD_READY=0" in properties
-
-    def disk(self, unit: str) -> tuple[str, str]:
-        """Return the state of the copy behind raftd-disk@NAME (see raftd.workloads.disks), and a
-        description. The replica daemon writes both on one line."""
-        name = disk_of(unit)
-        state, _, text = text_of(f"{self._top}/run/raftd-disk/{name}.state").strip().partition(" ")
-        if not state or not self.invocation(f"raftd-replica@{name}.service"):
-            return "unknown", f"the replica daemon raftd-replica@{name} is not running"
-        return state, text
-
-    def drbd_mounts(self) -> list[str]:
-        """Return the directories on which a DRBD device is mounted."""
-        if not os.path.exists(f"{self._top}/proc/drbd"):
-            return []
-        drbd_prefix = f"{DRBD_MAJOR}:"
-        return [mount.directory for mount in read_mounts() if mount.device.startswith(drbd_prefix)]
-
-    def conflicts(self, ip: str) -> list[str]:
-        """Return the MAC addresses of other devices that use `ip`: see raftd.ha.address.main."""
-        with suppress(OSError):  # the user raftd writes the file
-            flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
-            with open(os.open(f"{self._top}/run/raftd-address/{ip}", flags), "rb", 0) as file:
-                return _MAC.findall((file.read(180) or b"").decode(errors="replace"))
-        return []
-
-    # ---- systemd's state in /run. Reading it needs no process, so it can be polled often.
-
-    def guarded(self) -> set[str]:
-        top, guard = f"{self._top}/run/systemd/generator", f"zz-raftd-{self._name}.conf"
-        return {each[:-2] for each in names_in(top) if os.path.exists(f"{top}/{each}/{guard}")}
-
-    def generation(self) -> int:
-        """Return a number that changes whenever systemd is reloaded."""
-        with suppress(OSError):
-            return os.stat(f"{self._top}/run/systemd/generator").st_ctime_ns
-        return 0
-
-    def started(self) -> set[str]:
-        """Return the units that have run a process and have not stopped since."""
-        names = names_in(f"{self._top}/run/systemd/units")
-        return {each.removeprefix(_INVOCATION) for each in names if each.startswith(_INVOCATION)}
-
-    def invocation(self, unit: str) -> str:
-        """Return the unit's invocation ID, which is new at each start. Return an empty string for a
-        unit that is not in `started`."""
-        with suppress(OSError):
-            return os.readlink(f"{self._top}/run/systemd/units/{_INVOCATION}{unit}")
-        return ""
+        agents = [unit for unit in self.started() if _is_agent(unit)]
+        old_agents = [agent for agent in agents if self._start_ns(agent) < _INSTALLED_NS]
+        known = self.registered() | {self._name}
+        return sorted(agent for agent in old_agents if elected_by(agent) not in known)
 
     def runs_earlier_release(self, units: Collection[str] = ()) -> bool:
-        """Return whether one of the units has been running since before this version."""
-        return any(0 < self._start_ns(each) < _INSTALLED_NS for each in units)
+        """Return whether one of the units has been running since before this version was
+        installed."""
+        for unit in units:
+            started_ns = self._start_ns(unit)  # 0 if the unit is not running
+            if 0 < started_ns < _INSTALLED_NS:
+                return True
+        return False
 
-    def _start_ns(self, unit: str) -> int:
-        with suppress(OSError):
-            return os.lstat(f"{self._top}/run/systemd/units/{_INVOCATION}{unit}").st_mtime_ns
-        return 0
-
-    def hints(self) -> dict[str, set[str]]:
-        """Scan the unit files, and map each unit to the units that may be its parts or triggers.
-
-        These are only candidates, which systemd must confirm. ALIAS and NEEDS_A_PATH form
-        additional keys."""
-        found: dict[str, set[str]] = {}
-        for directory in _UNIT_FILES:
-            for entry in names_in(top := f"{self._top}{directory}"):
-                unit, path = entry.removesuffix(".d"), f"{top}/{entry}"
-                if not unit.endswith((".service", ".slice", *TRIGGERS)):
-                    continue
-                paths = [path] if unit == entry else [f"{path}/{each}" for each in names_in(path)]
-                text = "\n".join(map(text_of, paths))
-                named = " ".join(_NAMES_A_UNIT.findall(text)).split()
-                named += [ALIAS + each for each in " ".join(_ALIASES.findall(text)).split()]
-                if unit.endswith(TRIGGERS):
-                    named.append(f"{unit.rpartition('.')[0]}.service")
-                if _NEEDS_A_PATH.search(text):
-                    named.append(NEEDS_A_PATH)
-                for each in named:
-                    found.setdefault(each, set()).add(unit)
-        return found
+    # ---- writing to /etc
 
     def _create_directory(self) -> None:
+        """Create /etc/raftd/elected if it is missing, and let all users read it."""
         if not os.path.isdir(self._saved):
             os.makedirs(self._saved, exist_ok=True)
             os.chmod(self._saved, 0o755)  # noqa: S103 - for `raftctl units show`
 
     def _replace(self, path: str, text: str, *, sync: bool) -> None:
+        """Atomically replace a file in /etc/raftd/elected, and with `sync` also durably."""
         self._create_directory()
         replace_file(path, text.encode(), 0o644, sync=sync)
 
 
 def _addresses_in(members: Sequence[SetUnit]) -> set[str]:
-    return {address_of(each.name) for each in members} - {""}
+    """Return the floating addresses among the members, in the form 192.0.2.10-24."""
+    addresses = {address_of(member.name) for member in members}
+    addresses.discard("")  # That is the result for every other unit.
+    return addresses
+
+
+def _names_with_suffix(directory: str, suffix: str) -> set[str]:
+    """Return NAME for each file in the directory that is called NAME followed by `suffix`."""
+    return {file.removesuffix(suffix) for file in names_in(directory) if file.endswith(suffix)}
 
 
 def _is_agent(unit: str) -> bool:

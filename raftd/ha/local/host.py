@@ -33,7 +33,9 @@ WATCHDOG_S = 8.0
 _STOP = {signal.SIGTERM, signal.SIGINT}
 _SIGNALS = _STOP | {signal.SIGCHLD, signal.SIGHUP, signal.SIGURG}
 _FENCED_NICENESS = -15
-_FLUSH_S, _JOIN_S = 1.0, 0.02
+_FLUSH_S = 1.0
+"""How long the process waits at its exit for the last log messages to be written."""
+_JOIN_S = 0.02
 _STATUS_LENGTH = 1000
 """systemd ignores a notification of more than 4 KiB."""
 _SCRIPT_BYTES = 1 << 16
@@ -49,7 +51,8 @@ class Host:
 
     def __init__(self) -> None:
         self._signals = BlockedSignals(_SIGNALS)
-        self.must_exit = self.must_reload = False
+        self.must_exit = False
+        self.must_reload = False
         self.turns = Turns()
         self.etc = Background(self.now)
         """Reads and writes unit files and /etc/raftd."""
@@ -65,10 +68,12 @@ class Host:
         self._fed = 0.0
         """When systemd's watchdog was last fed."""
         self._watchdog_s = 0.0
-        self._last_status = self._systemctl_error = ""
+        self._last_status = ""
+        self._systemctl_error = ""
         self._notifier = Notifier()
-        self._status = self._watchdog = ""
-        """The two parts of each notification."""
+        # A notification replaces any that is still unsent, so each has both of these parts.
+        self._watchdog = ""
+        self._status = ""
         self._killers: dict[str, Command] = {}
         """The last `systemctl kill` for each unit whose control group is not accessible."""
         self._groups = Groups()
@@ -86,8 +91,8 @@ class Host:
         """Wait briefly for the other threads, and return whether they are idle. An exec would wait
         for a thread that cannot be killed."""
         backgrounds = (self.etc, self.programs, self.proc, self.inspection)
-        workers = [self._log, *(each.worker for each in backgrounds)]
-        return all(each.join(_JOIN_S) for each in workers)
+        workers = [self._log, *(background.worker for background in backgrounds)]
+        return all(worker.join(_JOIN_S) for worker in workers)
 
     def request_exit(self) -> None:
         self.must_exit = True
@@ -101,20 +106,29 @@ class Host:
     def pause(self, seconds: float) -> bool:
         """Sleep, but only until a child exits or a signal arrives. Return True in that case.
 
-        A reply of the node also ends the sleep, but returns False: see `SignallingNetwork`."""
+        A reply of the node also ends the sleep, because `SignallingNetwork` has the kernel send
+        SIGURG for it. That returns False, like a timeout."""
         self.turns.expire(self.now())
         received = self._signals.receive(seconds)
-        self.must_exit |= received in _STOP
-        self.must_reload |= received == signal.SIGHUP
+        if received in _STOP:
+            self.must_exit = True
+        elif received == signal.SIGHUP:
+            self.must_reload = True
         return received is not None and received != signal.SIGURG
 
     def feed(self, watchdog_s: float, *, now: bool = False) -> None:
         """Feed systemd's watchdog, and set its timeout. systemd replaces this process unless it
-        calls this method again in time."""
-        if now or watchdog_s != self._watchdog_s or self.now() >= self._fed + watchdog_s / 5:
-            self._fed, self._watchdog_s = self.now(), watchdog_s
-            self._watchdog = f"READY=1\nWATCHDOG_USEC={int(watchdog_s * 1e6)}\nWATCHDOG=1\n"
-            self._notifier.send(self._watchdog + self._status)
+        calls this method again in time.
+
+        The call is skipped if the watchdog was fed within the last fifth of the same timeout,
+        unless `now` is true."""
+        is_urgent = now or watchdog_s != self._watchdog_s
+        if not is_urgent and self.now() < self._fed + watchdog_s / 5:
+            return
+        self._fed = self.now()
+        self._watchdog_s = watchdog_s
+        self._watchdog = f"READY=1\nWATCHDOG_USEC={int(watchdog_s * 1e6)}\nWATCHDOG=1\n"
+        self._notifier.send(self._watchdog + self._status)
 
     def report_status(self, status: str) -> None:
         """Show a status in `systemctl status` and log it, unless it is unchanged."""
@@ -124,6 +138,7 @@ class Host:
             self.log(status)
 
     def status(self, line: str) -> None:
+        """Show a status in `systemctl status`, without logging it."""
         self._status = f"STATUS={line[:_STATUS_LENGTH]}"
         self._notifier.send(self._watchdog + self._status)
 
@@ -131,6 +146,7 @@ class Host:
         self._log.write(line)
 
     def debug(self, line: str, topic: str = "") -> None:
+        """Log a line if debug logging is on, unless it repeats the last line of its `topic`."""
         self._log.debug(line, topic)
 
     def start_systemctl(self, *words: str) -> Command:
@@ -138,14 +154,17 @@ class Host:
         return SystemctlCommand(words, self._log_systemctl)
 
     def _log_systemctl(self, error: str) -> None:
-        if error not in {"", self._systemctl_error}:
+        """Log an error of systemctl, unless the previous run has printed the same error."""
+        if error and error != self._systemctl_error:
             self.log(f"systemctl: {error}")
         self._systemctl_error = error
 
     def fork(self, work: Callable[[], object]) -> Command:
+        """Run a function in a child process, and collect its standard error."""
         return Command(work)
 
     def fork_hook(self, work: Callable[[], object]) -> Command:
+        """Run a function in a child process that writes to the journal."""
         return HookCommand(work)
 
     def processes(self, group: str) -> list[int]:
@@ -153,8 +172,11 @@ class Host:
         return self._groups.processes(group)
 
     def escaped(self, unit: str, group: str, named: Sequence[int] = ()) -> list[int]:
-        """Return the unit's PIDs outside its control group. Call this regularly, or orphaned
-        processes are missed."""
+        """Return the unit's PIDs outside its control group, and keep tracking them. `named` are
+        the PIDs that systemd has just reported for the unit.
+
+        Call this regularly: a process that has lost its parent can no longer be traced to the unit,
+        unless an earlier call has found it."""
         if unit.endswith(".slice"):  # a slice consists only of its control group
             return []
         if unit not in self._escaped:
@@ -167,30 +189,36 @@ class Host:
             self._escaped.pop(unit).close()
 
     def may_be_populated(self, group: str) -> bool:
-        """Return whether a control group has processes, or exists but cannot be read."""
+        """Return whether a control group has processes, or exists but cannot be read. Return False
+        if the group is unknown, or if this host has no cgroup v2 hierarchy."""
         return self._groups.can_see(group) and self._groups.may_be_populated(group)
 
     def is_empty(self, unit: str, group: str) -> bool:
         """Return True only if the unit certainly has no processes."""
-        return self._groups.can_see(group) and not (
-            self._groups.may_be_populated(group) or self.escaped(unit, group)
-        )
+        if not self._groups.can_see(group) or self._groups.may_be_populated(group):
+            return False
+        return not self.escaped(unit, group)
 
     def kill(self, unit: str, group: str) -> None:
         """Kill all processes of a unit. If its control group is known, this works even if systemd
         hangs."""
         _signal(self.escaped(unit, group), signal.SIGKILL)
-        if self._groups.can_see(group):
-            try:
-                self._groups.kill(group)
-            except OSError:
-                _signal(self.processes(group), signal.SIGKILL)
+        if not self._groups.can_see(group):
+            self._kill_through_systemd(unit)
             return
-        if unit in self._killers and self._killers[unit].has_exited():
+        try:
+            self._groups.kill(group)
+        except OSError:  # Linux before 5.14 cannot kill a whole control group.
+            _signal(self.processes(group), signal.SIGKILL)
+
+    def _kill_through_systemd(self, unit: str) -> None:
+        """Start `systemctl kill` for a unit, unless the previous one is still running."""
+        previous = self._killers.get(unit)
+        if previous is not None:
+            if not previous.has_exited():
+                return
             self._killers.pop(unit).close()
-        if unit not in self._killers:
-            words = ("kill", "--kill-whom=all", "--signal=KILL", unit)
-            self._killers[unit] = self.start_systemctl(*words)
+        self._killers[unit] = self.start_systemctl("kill", "--kill-whom=all", "--signal=KILL", unit)
 
     def link_problem(self, unit: str) -> str:
         """Return why the address of this unit cannot be added now, or an empty string."""
@@ -199,10 +227,13 @@ class Host:
     def kill_except_stop_commands(
         self, unit: str, group: str, own: Collection[int] | None, seconds: float, *, was_empty: bool
     ) -> None:
-        """Kill a service's own processes. The next call finds those that they fork meanwhile.
+        """Kill a service's processes, except those of its ExecStop= and ExecStopPost=. The next
+        call finds any processes that are forked meanwhile.
 
-        If the processes cannot be examined within `seconds`, kill those that are known to be its
-        `own` with their descendants, or all processes if none are known."""
+        `own` are the PIDs that the service had before its stop began, or None if they are unknown.
+        `was_empty` is true if it had none. Stop commands are recognized by their environment, and
+        reading that can hang. If it takes more than `seconds`, this kills the `own` processes and
+        their descendants, or all processes if `own` is None."""
         if not self._groups.can_see(group):
             self.kill(unit, group)
             return
@@ -210,29 +241,45 @@ class Host:
         try:
             spared = self.proc.attempt(lambda: stop_commands(pids, was_empty=was_empty), seconds)
         except OSError:
-            spared = set() if own is None else pids - with_descendants(pids.intersection(own))
+            spared = set()
+            if own is not None:
+                still_running = pids.intersection(own)
+                spared = pids - with_descendants(still_running)
         _signal(sorted(pids - spared), signal.SIGKILL)
 
     def kill_except_groups(self, group: str, kept: Collection[str]) -> None:
         """Kill the processes of a slice, except those in the `kept` control groups."""
-        pids = set(self.processes(group))  # first, so that no new process of `kept` is among them
-        _signal(sorted(pids.difference(*map(self.processes, kept))), signal.SIGKILL)
+        # The slice is listed first. In the other order, a process that a kept group forks between
+        # the two listings would be killed.
+        pids = set(self.processes(group))
+        for kept_group in kept:
+            pids.difference_update(self.processes(kept_group))
+        _signal(sorted(pids), signal.SIGKILL)
 
     def seal(self, group: str, *, is_sealed: bool) -> None:
-        """Keep new containers out of a slice. This ends when systemd removes its control group."""
+        """Keep new containers out of a slice, or admit them again. A seal also ends when systemd
+        removes the slice's control group."""
         if self._groups.can_see(group):
             self._groups.seal(group, is_sealed=is_sealed)
 
     def load_spared(self, name: str) -> dict[str, bool]:
-        rows = (line.partition(" ") for line in text_of(_SPARED.format(name)).splitlines())
-        return {unit: was_empty == "1" for unit, _, was_empty in rows}
+        """Return what `save_spared` has saved for the set of the elected unit `name`."""
+        spared = {}
+        for line in text_of(_SPARED.format(name)).splitlines():
+            unit, _, was_empty = line.partition(" ")
+            spared[unit] = was_empty == "1"
+        return spared
 
     def save_spared(self, name: str, spared: Mapping[str, bool]) -> None:
-        with suppress(OSError):  # the next agent process would then kill these stop commands
-            if text := "".join(f"{unit} {was_empty:d}\n" for unit, was_empty in spared.items()):
-                overwrite(_SPARED.format(name), text.encode())
+        """Save the services whose stop commands survive a kill, for the agent's next process. Each
+        value is True if the service had no processes when its stop began."""
+        path = _SPARED.format(name)
+        text = "".join(f"{unit} {was_empty:d}\n" for unit, was_empty in spared.items())
+        with suppress(OSError):  # The next process would then kill these stop commands.
+            if text:
+                overwrite(path, text.encode())
             else:
-                remove(_SPARED.format(name))
+                remove(path)
 
     def script(self, program: str) -> str:
         """Return the beginning of a program if it is a script, and otherwise an empty string."""
@@ -248,7 +295,8 @@ class Host:
     def remove_address(self, unit: str, group: str) -> bool:
         """Remove an address without systemd, and return whether it is gone. An address would
         outlive its process if that were only killed."""
-        _signal(self.processes(group), signal.SIGTERM)  # or it would add the address again
+        # The address process must exit first, or it would add the address again.
+        _signal(self.processes(group), signal.SIGTERM)
         try:
             withdraw(unescaped(unit.removeprefix(ADDRESS)))
         except OSError as error:
@@ -258,6 +306,7 @@ class Host:
 
 
 def _signal(pids: Sequence[int], number: int) -> None:
+    """Send a signal to each of the processes that still exists."""
     for pid in pids:
         with suppress(ProcessLookupError):
             os.kill(pid, number)

@@ -14,49 +14,69 @@ from raftd.ha.local.host import Host
 from raftd.ha.systemd.storage import Storage
 from raftd.ha.systemd.unit_set import SetUnit
 
+_Hints = dict[str, set[str]]
+_Sets = dict[str, list[SetUnit]]
+
 
 class SetFiles:
-    """`hints`, `others`, `members` and `is_enabled` have the results of `Files` as of `read`."""
+    """Accesses the files in a background thread, and keeps the results of the last `read`.
+
+    The methods call `wait` meanwhile, through which the agent keeps its lease's deadline."""
 
     def __init__(self, host: Host, files: Files) -> None:
         self._host = host
         self._files = files
-        self.hints: dict[str, set[str]] = {}
-        self.others: dict[str, list[SetUnit]] = {}
+        self.hints: _Hints = {}
+        """Maps a unit to the units whose files mention it: see `Files.hints`."""
+        self.others: _Sets = {}
+        """The saved members of this host's other sets, by their elected units."""
         self.members = files.members()
+        """The saved members of this set."""
         self.is_enabled = False
+        """Whether this set's agent starts at boot."""
         self._generation: int | None = None
-        """`Files.generation` when `hints` was read."""
+        """`Files.generation` when `hints` was read. None until the first `read` has succeeded."""
         self.has_timed_out = False
         """The last `read`, or the `save` after it, did not finish in time."""
 
     def read(self, wait: Wait, generation: int) -> None:
-        """Read the files. The first call waits indefinitely, because nothing is known yet."""
-        files, hints = self._files, self.hints if generation == self._generation else None
+        """Read the files. `generation` is a number that changes whenever systemd is reloaded.
+
+        If the read fails or times out, the previous results stay. The first call has no previous
+        results, so it has no timeout, and retries until it succeeds."""
+        files = self._files
+        # Scanning all unit files is expensive, so it is repeated only after a reload of systemd.
+        known_hints = self.hints if generation == self._generation else None
+
+        def read_files() -> tuple[_Hints, _Sets, list[SetUnit], bool]:
+            hints = files.hints() if known_hints is None else known_hints
+            return hints, files.other_sets(), files.members(), files.is_enabled()
+
+        is_first = self._generation is None
+        timeout_s = math.inf if is_first else IO_TIMEOUT_S
         while True:
             try:
-                self.hints, self.others, self.members, self.is_enabled = self._host.etc.call(
-                    lambda: (
-                        files.hints() if hints is None else hints,
-                        files.other_sets(),
-                        files.members(),
-                        files.is_enabled(),
-                    ),
-                    wait,
-                    math.inf if self._generation is None else IO_TIMEOUT_S,
-                )
-                self._generation, self.has_timed_out = generation, False
+                results = self._host.etc.call(read_files, wait, timeout_s)
+                break
             except OSError:
                 self.has_timed_out = True
-            if self._generation is not None:
+            if not is_first:
                 return
             wait()
+        self.hints, self.others, self.members, self.is_enabled = results
+        self._generation = generation
+        self.has_timed_out = False
 
     def save(
         self, wait: Wait, members: list[SetUnit], users: dict[str, str], storage: Storage
     ) -> bool:
-        """Return False if the set must be read and validated again: see `Files.save`."""
-        files, others = self._files, self.others
+        """Register the agent, and save the units that need start guards: the set's `members`, the
+        other `users` of its mounts, and its `storage`.
+
+        Return False if another set has changed since `read`. The caller must then read and validate
+        the set again. A failure to write is only logged, and returns True."""
+        files = self._files
+        others = self.others
 
         def write() -> bool:
             files.save_users(users)
@@ -64,10 +84,14 @@ class SetFiles:
             return files.save(members, others)
 
         try:
+            # These two calls use only /run, so they cannot hang.
             files.update_members(members)
             files.register()
-            return self.has_timed_out or self._host.etc.call(write, wait)
+            if self.has_timed_out:
+                return True  # The discovery is repeated when the disk responds again.
+            return self._host.etc.call(write, wait)
         except OSError as error:
-            self.has_timed_out |= isinstance(error, TimeoutError)
+            if isinstance(error, TimeoutError):
+                self.has_timed_out = True
             self._host.log(f"cannot save the set, so its start guards may be outdated: {error}")
             return True

@@ -10,38 +10,78 @@ help.
 from __future__ import annotations
 
 from collections.abc import Collection
-from functools import cache
 
 from raftd.ha.systemd.unit import AGENT
 from raftd.ha.systemd.unit_set import Graph
 
 
 def deadlocked(graph: Graph, members: Collection[str]) -> list[str]:
-    """Return the deadlocked `members` that the agent must stop next. All are being stopped."""
+    """Return the deadlocked `members` that the agent must stop next. The agent has asked systemd to
+    stop all of them.
+
+    The result is empty as long as systemd can still stop one of the members without help."""
     pending = [name for name in members if graph[name].state_with_job]
-
-    def is_going_down(name: str) -> bool:
-        return name in pending or graph[name].state_with_job not in {"", "inactive", "failed"}
-
-    def waits_for(names: Collection[str]) -> set[str]:
-        later = {each for name in names for each in graph[name].before}
-        graph.load(later)
-        return set(filter(is_going_down, later))
-
-    @cache
-    def waits_for_an_agent(name: str) -> bool:
-        seen, found = {name}, {name}
-        while found:
-            agents = {each for unit in found for each in graph[unit].before if AGENT in each}
-            if any(map(is_going_down, sorted(agents))):
-                return True
-            found = waits_for(found) - seen
-            seen |= found
-        return name.startswith(AGENT)
-
-    def is_next(name: str) -> bool:
-        return all(each not in pending and waits_for_an_agent(each) for each in waits_for([name]))
-
     if any(graph[name].state_with_job == "deactivating" for name in pending):
         return []
-    return list(filter(is_next, pending)) if all(map(waits_for_an_agent, pending)) else []
+    jobs = _StopJobs(graph, pending)
+    if not all(jobs.waits_for_an_agent(name) for name in pending):
+        return []
+    return [name for name in pending if jobs.can_be_forced(name)]
+
+
+class _StopJobs:
+    """The order among systemd's stop jobs. `pending` are the set's members that still have a job.
+
+    A unit's `before` lists the units that start after it. Its stop job waits for theirs."""
+
+    def __init__(self, graph: Graph, pending: Collection[str]) -> None:
+        self._graph = graph
+        self._pending = pending
+        self._waits_for_an_agent: dict[str, bool] = {}
+
+    def can_be_forced(self, name: str) -> bool:
+        """Return whether a member may be stopped outside systemd's order. Each unit for which it
+        waits must be outside the set, and must itself be stuck behind an agent."""
+        for awaited in self._awaited_by([name]):
+            if awaited in self._pending or not self.waits_for_an_agent(awaited):
+                return False
+        return True
+
+    def waits_for_an_agent(self, name: str) -> bool:
+        """Return whether the unit is an agent, or its stop job waits for an agent's stop job,
+        directly or through other units."""
+        if name not in self._waits_for_an_agent:
+            self._waits_for_an_agent[name] = self._reaches_an_agent(name) or name.startswith(AGENT)
+        return self._waits_for_an_agent[name]
+
+    def _reaches_an_agent(self, name: str) -> bool:
+        """Follow the stop jobs for which a unit waits, and return whether one is an agent's."""
+        seen = {name}
+        to_follow = {name}
+        while to_follow:
+            # The agents come first, because a match saves querying systemd about all other units.
+            agents = [unit for unit in self._ordered_after(to_follow) if AGENT in unit]
+            if any(self._is_being_stopped(agent) for agent in sorted(agents)):
+                return True
+            to_follow = self._awaited_by(to_follow) - seen
+            seen |= to_follow
+        return False
+
+    def _awaited_by(self, names: Collection[str]) -> set[str]:
+        """Return the units for whose stop jobs one of these units waits directly."""
+        later_units = self._ordered_after(names)
+        self._graph.load(later_units)
+        return {name for name in later_units if self._is_being_stopped(name)}
+
+    def _ordered_after(self, names: Collection[str]) -> set[str]:
+        """Return the units that start after one of these units, and therefore stop before it."""
+        later_units: set[str] = set()
+        for name in names:
+            later_units.update(self._graph[name].before)
+        return later_units
+
+    def _is_being_stopped(self, name: str) -> bool:
+        """Return whether a unit is a pending member, or has a job and has not stopped yet."""
+        if name in self._pending:
+            return True
+        return self._graph[name].state_with_job not in {"", "inactive", "failed"}

@@ -1,4 +1,11 @@
-"""`Stopper`: stops the set on this host through systemd, or kills it without systemd."""
+"""`Stopper`: stops the set on this host through systemd, or kills it without systemd.
+
+The agent calls `prepare_stop` once, and then `stop` until no unit is left. If that takes too long,
+it also calls `kill`. The set must be gone before the lease expires and another host starts it.
+
+A storage helper is a service that checks, unlocks or activates the storage below the set's mounts.
+A spared service is one whose stop command must survive a kill: see `ExternalWorkloads`.
+"""
 
 from __future__ import annotations
 
@@ -20,36 +27,47 @@ VERIFY_S = 2.0
 
 
 class Stopper:
+    """Stops the units that the `Runner` has found. Only the methods that take a `wait` ask systemd.
+    They call `wait` repeatedly instead of blocking, so that the agent keeps its deadline."""
+
     def __init__(self, runner: Runner, host: Host) -> None:
         self._runner = runner
         self._host = host
         self._own: dict[str, list[int]] = {}
         """The processes that each spared service had before its stop began."""
         self._verify_at = 0.0
+        """When `unused_locks` may next query systemd."""
 
     def stop(self, wait: Wait) -> list[str]:
         """Make one attempt to stop the set, and return the units that are left.
 
         Mounts are stopped when no process of the set uses them, and storage helpers after that."""
         runner = self._runner
-        self._stop([each for each in runner.members if each.role != "mount"], wait)
+        self._stop([member for member in runner.members if member.role != "mount"], wait)
         if runner.poll_changes() or any(map(self._may_change_the_set, runner.members)):
             runner.refresh(wait)
-        rest = [each for each in runner.members if runner.is_remaining(each)]
-        if all(each.role == "mount" for each in rest):
-            self._stop(rest, wait)
-        if left := self._left_of(runner.members):
+        remaining = [member for member in runner.members if runner.is_remaining(member)]
+        if all(member.role == "mount" for member in remaining):
+            self._stop(remaining, wait)
+        left = self._left_of(runner.members)
+        if left:
             return left
         self._stop_helpers(wait)
         return self._left_of(runner.storage.helpers)
 
     def _left_of(self, units: Sequence[SetUnit]) -> list[str]:
-        is_remaining = self._runner.is_remaining
-        return [unit.name for unit in units if is_remaining(unit) or not self._confirm(unit)]
+        """Return the names of the units whose stop systemd or the kernel has not confirmed."""
+        left = []
+        for unit in units:
+            if self._runner.is_remaining(unit) or not self._confirm(unit):
+                left.append(unit.name)  # noqa: PERF401 - `_confirm` has side effects
+        return left
 
     def _stop_helpers(self, wait: Wait) -> None:
+        """Stop the storage helpers one at a time, in the reverse order of their start."""
         runner = self._runner
         if not runner.fences and self._has_helper_with_other_user():
+            # A new discovery drops any helper that a unit outside the set has begun to use.
             runner.refresh(wait)
         for helper in in_stop_order(runner.storage.helpers, runner.helper_units):
             if runner.is_remaining(helper):
@@ -57,7 +75,8 @@ class Stopper:
                 if runner.helper_units[helper.name].state == "failed":
                     self._host.log(f"<4>the storage helper {helper.name} did not stop cleanly")
         if runner.storage.guarded or runner.storage.devices:
-            runner.generation = None  # An unmount can change the dependencies of the mount.
+            # An unmount can change the dependencies of the mount, so force a new discovery.
+            runner.generation = None
 
     def _has_helper_with_other_user(self) -> bool:
         """Return whether the stop of a storage helper might stop a unit outside the set."""
@@ -70,20 +89,31 @@ class Stopper:
         return False
 
     def unused_locks(self, locks: set[str], wait: Wait) -> set[str]:
-        """Return those locks of former members of whose units nothing is left on this host."""
+        """Return those `locks` that the agent may release. They belong to units that have left the
+        set, and each must be kept until nothing of its unit is left on this host.
+
+        A service's lock has the name of the service. An address also has further locks, such as
+        that of its bare IP, which are kept together with the lock of its service."""
         runner = self._runner
         unused = locks - runner.locks_in_use()
         if not unused or self._host.now() < self._verify_at:
             return set()
-        for name in sorted(each for each in unused if each.endswith(".service")):
+        services = sorted(lock for lock in unused if lock.endswith(".service"))
+        for name in services:
             [unit] = runner.systemctl.show([name], wait)
-            if not (unit.has_ended and self._confirm(SetUnit(name, "part", group=unit.group))):
+            former_member = SetUnit(name, "part", group=unit.group)
+            is_gone = unit.has_ended and self._confirm(former_member)
+            if not is_gone:
                 self._verify_at = self._host.now() + VERIFY_S
                 unused -= lock_names(name)
+        # A unit may have started again while systemd was being queried.
         return unused - runner.locks_in_use()
 
     def _confirm(self, member: SetUnit) -> bool:
-        """Return whether the kernel confirms that nothing is left of a stopped unit."""
+        """Return whether the kernel confirms that nothing is left of a stopped unit.
+
+        An IP address can outlive its unit, so this removes the address, unless another running unit
+        has the same one. In all other cases, the unit's control group must be empty."""
         if member.name.startswith(ADDRESS) and not self._runner.is_used_by_other(member.name):
             return self._host.remove_address(member.name, member.group)
         return not self._host.may_be_populated(member.group)
@@ -91,94 +121,141 @@ class Stopper:
     def _may_change_the_set(self, member: SetUnit) -> bool:
         """Return whether this member makes it necessary to rediscover the set during a stop.
 
-        By now another unit may need a mount, or a socket may have a service for each connection.
-        A discovery takes many calls of systemctl, while the lease may be about to expire."""
+        A discovery takes many calls of systemctl, while the lease may be about to expire. It is
+        therefore repeated only for these members:
+
+        * A socket, which may have started a service for each connection since the last discovery.
+        * A mount that a unit outside the set may need by now, so that it must stay mounted. A
+          fenced set unmounts it regardless."""
+        if member.name.endswith(".socket"):
+            return True
+        if not member.name.endswith(".mount"):
+            return False
         runner = self._runner
-        if member.name.endswith(".mount"):
-            unit = runner.units[member.name]
-            users = {*unit.pulled_by, *unit.triggers} - {each.name for each in runner.members}
-            return bool(users - runner.helper_units.keys()) and not runner.fences
-        return member.name.endswith(".socket")
+        mount = runner.units[member.name]
+        outside_users = {*mount.pulled_by, *mount.triggers}
+        outside_users -= {unit.name for unit in runner.members}
+        outside_users -= runner.helper_units.keys()
+        return bool(outside_users) and not runner.fences
 
     def _stop(self, members: Sequence[SetUnit], wait: Wait) -> None:
+        """Run `systemctl stop` for these units, and then kill the processes that it leaves."""
         runner = self._runner
         if not members:
             return
         poll_at = self._host.now() + CHANGING_S
-        knows_processes = not runner.root.has_ended  # a start was interrupted otherwise
+        # If the elected unit was last seen stopped, its start was interrupted, and systemd has not
+        # been asked for its processes yet.
+        knows_processes = not runner.root.has_ended
 
         def poll_meanwhile() -> None:
+            """Wait, and query systemd during a slow stop: once to learn the set's processes, and
+            regularly while the agent is exiting, because the stop can then be deadlocked."""
             nonlocal poll_at, knows_processes
             wait()
-            if self._host.now() >= poll_at and (self._host.must_exit or not knows_processes):
+            if self._host.now() < poll_at:
+                return
+            if self._host.must_exit or not knows_processes:
                 self._unblock(members, wait)
-                poll_at, knows_processes = self._host.now() + CHANGING_S, True
+                poll_at = self._host.now() + CHANGING_S
+                knows_processes = True
 
-        runner.systemctl.run(poll_meanwhile, "stop", "--", *(each.name for each in members))
+        names = [member.name for member in members]
+        runner.systemctl.run(poll_meanwhile, "stop", "--", *names)
         runner.update(wait)
         self._kill_leftovers(members)
 
     def _unblock(self, stopping: Sequence[SetUnit], wait: Wait) -> None:
-        """Stop the units whose stop jobs are deadlocked with the agent's. That can happen only
-        while the agent itself is being stopped."""
+        """Update the units' states, and stop those whose stop jobs are deadlocked with the agent's.
+
+        While the agent itself is being stopped, systemd can make a unit's stop job wait for the
+        agent's exit, although the agent waits for the unit. Such a unit is stopped regardless of
+        its dependencies."""
         runner = self._runner
         runner.update(wait)
         graph = runner.known_graph(wait)
+        # Storage helpers stop separately, after all members.
         helpers = [unit.name for unit in stopping if unit.name in runner.helper_units]
-        if names := deadlocked(graph, helpers or runner.units):
+        candidates = helpers or list(runner.units)
+        names = deadlocked(graph, candidates)
+        if names:
             self._kill_leftovers(runner.members)
             words = ("stop", "--no-block", "--job-mode=ignore-dependencies", "--", *names)
             runner.systemctl.run(wait, *words)
 
     def _kill_leftovers(self, members: Sequence[SetUnit]) -> None:
+        """Kill the processes of those units that systemd reports as stopped."""
         runner = self._runner
-        for each in members:
-            has_ended = runner.state_of(each.name).has_ended
-            if has_ended and runner.has_processes(each.name, each.group):
-                self._host.report_status(f"killing leftover processes of {each.name}")
-                self._host.kill(each.name, each.group)
+        for member in members:
+            has_ended = runner.state_of(member.name).has_ended
+            if has_ended and runner.has_processes(member.name, member.group):
+                self._host.report_status(f"killing leftover processes of {member.name}")
+                self._host.kill(member.name, member.group)
 
     def prepare_stop(self) -> None:
         """Decide which stop commands survive a kill. Call this before the first `stop`."""
         runner = self._runner
-        active = [name for name, unit in runner.units.items() if unit.remains and unit.is_active]
-        runner.external.prepare_stop(
-            runner.units, [name for name in active if runner.is_empty(name)]
-        )
-        self._own = {
-            name: [*self._host.processes(unit.group), *self._host.escaped(name, unit.group)]
-            for name, unit in runner.units.items()
-            if name in runner.external.spared and unit.is_active
-        }
+        without_processes = []
+        for name, unit in runner.units.items():
+            if unit.remains and unit.is_active and runner.is_empty(name):  # RemainAfterExit=yes
+                without_processes.append(name)
+        runner.external.prepare_stop(runner.units, without_processes)
+
+        # No stop command is running yet, so all current processes are the services' own.
+        self._own = {}
+        for name, unit in runner.units.items():
+            if name in runner.external.spared and unit.is_active:
+                in_group = self._host.processes(unit.group)
+                escaped = self._host.escaped(name, unit.group)
+                self._own[name] = [*in_group, *escaped]
 
     def kill(self, timeout_s: float = IO_TIMEOUT_S) -> None:
-        """Kill the set's processes. This needs neither systemd nor a container engine.
+        """Kill the set's processes and remove its addresses. This needs neither systemd nor a
+        container engine.
 
         A mount's umount survives, and so does a stop command that nothing can replace. Services
         with such a command come last, because examining their processes may take `timeout_s`."""
         runner = self._runner
+        members = runner.members
         # The guard does not protect a slice that is still active, and the engine may be about to
         # start a container.
-        for each in external_slices(runner.members):
-            self._host.seal(each.group, is_sealed=True)
+        for slice_unit in external_slices(members):
+            self._host.seal(slice_unit.group, is_sealed=True)
+
         spared = runner.external.spared
-        kept = [each for each in runner.members if each.name in spared or each.role == "mount"]
-        for each in runner.members:
-            can_be_killed = each.name.endswith((".service", ".socket", ".slice"))
-            if each.name.endswith(".slice") and (inner := inside(each, kept)):
-                self._host.kill_except_groups(each.group, [m.group for m in inner])
-            elif can_be_killed and each not in kept and not each.name.startswith(ADDRESS):
-                self._host.kill(each.name, each.group)
-        for each in runner.members:
-            if each.name.startswith(ADDRESS):
-                self._host.remove_address(each.name, each.group)
+        kept = [member for member in members if member.name in spared or member.role == "mount"]
+        for member in members:
+            self._kill_member(member, kept)
+        for member in members:
+            if member.name.startswith(ADDRESS):
+                self._host.remove_address(member.name, member.group)
         self._kill_helpers()
-        for name, _, _, group in kept:
-            if name in spared:
-                own = self._own.get(name, [] if spared[name] else None)
-                self._host.kill_except_stop_commands(
-                    name, group, own, timeout_s, was_empty=spared[name]
-                )
+        for member in kept:
+            if member.name in spared:
+                self._kill_spared_service(member, timeout_s, was_empty=spared[member.name])
+
+    def _kill_member(self, member: SetUnit, kept: Sequence[SetUnit]) -> None:
+        """Kill the processes of a service, socket or slice, except those of the `kept` units. An
+        address is skipped, because killing its process would not remove it."""
+        if member.name.endswith(".slice"):
+            kept_groups = [unit.group for unit in inside(member, kept)]
+            if kept_groups:
+                self._host.kill_except_groups(member.group, kept_groups)
+                return
+        if member in kept or member.name.startswith(ADDRESS):
+            return
+        if member.name.endswith((".service", ".socket", ".slice")):
+            self._host.kill(member.name, member.group)
+
+    def _kill_spared_service(self, service: SetUnit, timeout_s: float, *, was_empty: bool) -> None:
+        """Kill a service's processes except for its stop commands. `was_empty` is true if the
+        service had no processes when its stop began."""
+        own_pids = self._own.get(service.name)  # None unless `prepare_stop` has seen it active
+        if own_pids is None and was_empty:
+            own_pids = []
+        self._host.kill_except_stop_commands(
+            service.name, service.group, own_pids, timeout_s, was_empty=was_empty
+        )
 
     def _kill_helpers(self) -> None:
         """Kill the storage helpers that may be writing, such as an unfinished file system check.

@@ -13,7 +13,10 @@ CHANGING_S = 0.5
 
 
 class Systemctl:
-    """Runs a new systemctl process for each call."""
+    """Runs a new systemctl process for each call.
+
+    Instead of blocking, each method repeatedly calls `wait`, through which the agent keeps its
+    lease's deadline. `wait` may raise an exception to abandon the call."""
 
     def __init__(self, host: Host) -> None:
         self._host = host
@@ -21,9 +24,11 @@ class Systemctl:
     def show(self, names: Sequence[str], wait: Wait) -> list[Unit]:
         """Return the properties of these units, retrying until systemd responds."""
         while True:
-            found = read(self.run(wait, *show(*names)))
-            if len(found) == len(names) and found[-1].state:
-                return found
+            output = self.run(wait, *show(*names))
+            units = read(output)
+            # Even empty output is parsed as one unit, but that unit has no state.
+            if len(units) == len(names) and units[-1].state:
+                return units
             self._back_off(wait)
 
     def query(self, wait: Wait, *words: str) -> str:
@@ -43,6 +48,7 @@ class Systemctl:
         return output
 
     def _back_off(self, wait: Wait) -> None:
-        again = self._host.now() + CHANGING_S
-        while self._host.now() < again:
+        """Let CHANGING_S pass before the next attempt."""
+        retry_at = self._host.now() + CHANGING_S
+        while self._host.now() < retry_at:
             wait()

@@ -26,19 +26,21 @@ class Turns:
     def __init__(self, directory: str = "/run/raftd-elect") -> None:
         self._directory = directory
         self._taken: dict[str, int] = {}
+        """The descriptor of the locked file for each turn that this process has."""
         self._move_ends = math.inf
-        if (inherited := os.environ.pop(_INHERITED, "")).isdecimal():
+        inherited = os.environ.pop(_INHERITED, "")
+        if inherited.isdecimal():
             self._taken[RELOAD] = int(inherited)
             os.set_inheritable(self._taken[RELOAD], False)
 
     def take(self, kind: str) -> bool:
-        """Return False if another agent has the turn. This never waits."""
+        """Try to take a turn without waiting. Return False only if another agent has it."""
         if kind in self._taken:
             return True
         try:
             file = os.open(f"{self._directory}/{kind}.turn", os.O_RDONLY | os.O_CREAT, 0o600)
         except OSError:
-            return True  # the work must be done even if it cannot be paced
+            return True  # Without the file, the agents work without taking turns.
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
@@ -51,18 +53,26 @@ class Turns:
         return kind in self._taken
 
     def expire(self, now: float) -> None:
-        """Call this regularly. It ends a MOVE turn that has lasted too long."""
-        self._move_ends = min(self._move_ends, now + MOVE_S) if self.has(MOVE) else math.inf
+        """End a MOVE turn that has lasted for MOVE_S. Call this regularly, because that time counts
+        from the first call that finds the turn taken."""
+        if not self.has(MOVE):
+            self._move_ends = math.inf
+            return
+        self._move_ends = min(self._move_ends, now + MOVE_S)
         if now >= self._move_ends:
             self.release(MOVE)
 
     def release(self, kind: str) -> None:
-        if (file := self._taken.pop(kind, None)) is not None:
-            fcntl.flock(file, fcntl.LOCK_UN)  # a forked health check may share the descriptor
+        """End a turn, if this process has it."""
+        file = self._taken.pop(kind, None)
+        if file is not None:
+            # Closing would not unlock the file while a forked health check shares the descriptor.
+            fcntl.flock(file, fcntl.LOCK_UN)
             os.close(file)
 
     def keep_across_exec(self) -> None:
         """Keep the RELOAD turn across the following exec."""
-        if (file := self._taken.get(RELOAD)) is not None:
+        file = self._taken.get(RELOAD)
+        if file is not None:
             os.set_inheritable(file, True)
             os.environ[_INHERITED] = str(file)
