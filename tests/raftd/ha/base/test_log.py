@@ -5,7 +5,9 @@ from __future__ import annotations
 import pytest
 
 from raftd.journal.levels import LEVELS
-from tests.raftd.ha.base.recording_log import RecordingLog
+from tests.raftd.ha.base.recording_log import RecordingLog, flag
+
+__all__ = ["flag"]
 
 
 def test_the_flag_file_applies_immediately_and_a_topic_logs_only_changes(flag):
@@ -29,7 +31,9 @@ def test_the_flag_file_applies_immediately_and_a_topic_logs_only_changes(flag):
         *((each, "4") for each in ("loud", "agent=debug", "debug,info", "\udcff", ",")),
     ],
 )
-def test_the_variable_sets_the_level_or_causes_one_warning(flag, monkeypatch, spec, priorities):
+def test_the_variable_sets_the_level_or_causes_one_warning(
+    flag, monkeypatch, spec, priorities
+):
     monkeypatch.setenv("RAFTD_LOG", spec)
     journal = RecordingLog()
     journal.debug("a")
