@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 from raftd.ha.systemd.unit import Unit
-from raftd.ha.systemd.unit_set import (
-    Graph,
-)
+from raftd.ha.systemd.unit_set import Graph
 
 APP, BOOT = "app.service", "multi-user.target"
 IP = "raftd-address@192.0.2.10-24.service"
 IP_ETH1 = "raftd-address@192.0.2.10-24-eth1.service"
 REVERSE = {"pulls": "pulled_by", "part_of": "parts", "triggers": "triggered_by", "binds_to": ""}
 REVERSE |= {"before": "", "requires": ""}
+"""Maps each verb, which is a field of `Unit`, to the field for the opposite direction, if any."""
 
 
 def graph(*facts):
-    """A fact is "A pulls B", "A is active" or "A is enabled"."""
+    """Return a graph of loaded units with these facts.
+
+    A fact is either "A VERB B" with a verb in REVERSE, or "A is active", "A is enabled" or
+    "A is oneshot"."""
     rows = [each.split() for each in facts]
 
     def unit(name):

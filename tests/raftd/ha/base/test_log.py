@@ -31,7 +31,7 @@ def test_the_flag_file_applies_immediately_and_a_topic_logs_only_changes(flag):
         *((each, "4") for each in ("loud", "agent=debug", "debug,info", "\udcff", ",")),
     ],
 )
-def test_the_variable_sets_the_level_or_causes_one_warning(
+def test_raftd_log_sets_the_level_and_an_invalid_value_causes_one_warning(
     flag, monkeypatch, spec, priorities
 ):
     monkeypatch.setenv("RAFTD_LOG", spec)

@@ -1,13 +1,11 @@
-"""The agent's real threads and processes, while a call hangs."""
+"""The agent's real threads and processes keep working while one of their calls hangs."""
 
 from __future__ import annotations
 
 import os
-import random
 import signal
 import socket
 import subprocess
-import sys
 import threading
 
 import pytest
@@ -61,37 +59,3 @@ def test_a_service_is_killed_although_its_environment_cannot_be_read(monkeypatch
     stop_command.terminate()
     hang.set()
     assert (service.wait(), stop_command.wait()) == (-signal.SIGKILL, -signal.SIGTERM)
-
-
-@pytest.mark.parametrize("seed", range(8))
-def test_a_control_group_is_found_however_systemd_escapes_it(tmp_path, seed):
-    chance, groups, names = random.Random(seed), Groups(), ["io.slice", "io-a.slice", "cpu.service"]
-    groups._top, groups._root = str(tmp_path), chance.choice(("", "/container"))
-    path = tmp_path.joinpath(groups._root[1:], *(chance.choice(("", "_")) + n for n in names))
-    group = "/".join([chance.choice(("", groups._root)), *names])
-    assert not groups.may_be_populated(group)
-    path.mkdir(parents=True)
-    assert groups.may_be_populated(group), "it cannot be read"
-    (path / "cgroup.procs").write_text("7\n")
-    groups.kill(group)
-    assert (groups.processes(group), (path / "cgroup.kill").read_text()) == ([7], "1")
-
-
-LOCKING = """
-from raftd.memory_lock import lock_memory
-warning, ballast = lock_memory(), b"x" * (32 << 20)
-print(warning, open("/proc/self/smaps").read(), sep="\\n")
-"""
-
-
-@pytest.mark.system
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs CAP_IPC_LOCK")
-@pytest.mark.parametrize("is_permitted", [True, False])
-def test_all_code_is_locked_where_permitted_and_no_allocation_fails_elsewhere(is_permitted):
-    limited = ["prlimit", "--memlock=65536", "unshare", "--map-root-user"] * (not is_permitted)
-    output = subprocess.check_output([*limited, sys.executable, "-c", LOCKING], text=True)
-    assert output.startswith("cannot lock memory") != is_permitted
-    code = [each.partition("VmFlags:") for each in output.split(" r-xp ")[1:]]
-    code = [(text.split(), rest.split("\n")[0].split()) for text, _, rest in code if " /" in text]
-    is_whole = [w[w.index("Size:") + 1] == w[w.index("Rss:") + 1] and "lo" in f for w, f in code]
-    assert all(is_whole) == is_permitted

@@ -8,7 +8,7 @@ from raftd.ha.local.settings import CrashLimit
 from tests.raftd.ha.agent.elections_host import FakeProbe
 
 
-def test_a_failed_query_forgets_no_crash():
+def test_known_crashes_still_count_after_a_journal_query_fails():
     entries = [{"MESSAGE_ID": m, "INVOCATION_ID": run} for m in (FAILED, RESTARTED) for run in "ab"]
     queries = [FakeProbe(0, "\n".join(map(json.dumps, entries))), FakeProbe(1)]
     host = SimpleNamespace(time=0.0, now=lambda: host.time, fork=lambda _: queries.pop(0))

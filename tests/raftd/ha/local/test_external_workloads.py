@@ -80,7 +80,7 @@ WORDS = ["docker", "podman", "run", "compose", "--cgroup-parent", "--restart", "
 
 
 @given(st.lists(st.sampled_from(WORDS) | st.text(max_size=3)))
-def test_any_command_gives_printable_sentences(words):
+def test_the_problems_reported_for_any_command_line_are_printable(words):
     assert all(each.isprintable() for each in examine(WITH_SLICE, " ".join(words)).problems)
 
 
@@ -100,7 +100,9 @@ def test_any_command_gives_printable_sentences(words):
         (WITH_SLICE, f"docker run {PARENT} --restart always app", "restart policy always", False),
     ],
 )
-def test_what_a_command_line_reveals(members, command, problem, is_spared):
+def test_a_command_line_that_leaves_its_container_unprotected_is_reported(
+    members, command, problem, is_spared
+):
     external = examine(members, command)
     assert [problem in each for each in external.problems] == [True] * bool(problem)
     assert (APP in external.spared) == is_spared
@@ -163,7 +165,7 @@ def test_a_slice_with_the_agent_in_it_is_never_in_a_set(name):
 
 
 @pytest.mark.system
-def test_a_stop_command_is_known_by_its_environment_and_includes_its_descendants():
+def test_a_stop_command_is_recognized_by_its_environment_and_includes_its_descendants():
     service = {"PATH": os.defpath, "INVOCATION_ID": "1"}
     script = "exec 3<&0; env -i sh -c 'echo $$; read a' <&3 & wait"
     with ExitStack() as stack:
@@ -178,7 +180,7 @@ def test_a_stop_command_is_known_by_its_environment_and_includes_its_descendants
 
 
 @pytest.mark.parametrize("status", [1, None])
-def test_a_failed_inspection_is_no_repair(status):
+def test_a_known_container_problem_stays_reported_after_an_inspection_fails(status):
     host = Host(listed=f"/a|true|{SLICE}|always|")
     external = examine(WITH_SLICE, "docker compose up", host)
     for _ in range(int(4 * RECHECK_S)):

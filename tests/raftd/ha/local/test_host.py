@@ -1,4 +1,4 @@
-"""What the agent finds out on its host: stop jobs that wait for it, and missing programs."""
+"""What the agent reads from its host: programs, address conflicts, processes and control groups."""
 
 from __future__ import annotations
 
@@ -9,43 +9,7 @@ import subprocess
 import pytest
 
 from raftd.ha.local.files import Files
-from raftd.ha.local.stop_order import deadlocked
-from raftd.ha.systemd.processes import users_of
-from raftd.ha.systemd.unit import Unit
-from raftd.ha.systemd.unit_set import Graph
-
-AGENT = "raftd-elect@app.service"
-
-
-@pytest.mark.parametrize("seed", range(40))
-def test_a_shutdown_ends_in_any_order_of_units_and_keeps_that_of_the_members(seed):
-    """systemd stops a unit when all that come after it have stopped. The agent ends last."""
-    chance = random.Random(seed)
-    order = [*(f"{each}.service" for each in range(9)), AGENT]
-    chance.shuffle(order)
-    members = chance.sample(sorted(set(order) - {AGENT}), 4)
-    before = {
-        name: tuple(each for each in order[index + 1 :] if chance.random() < 0.3)
-        for index, name in enumerate(order)
-    }
-    left, forced = set(order), set()
-
-    def ask(names):
-        return [Unit(before=before[n], state_with_job="active" * (n in left)) for n in names]
-
-    while left & set(members):
-        forced.update(deadlocked(Graph(ask, {}), members))
-        free = [n for n in sorted(left - {AGENT}) if n in forced or left.isdisjoint(before[n])]
-        assert free, "the shutdown hangs"
-        left.remove(name := chance.choice(free))
-        assert left.intersection(members).isdisjoint(before[name]) or name not in members
-
-
-def test_no_unit_stops_out_of_turn_while_the_agent_stays():
-    socket = Unit(before=("slow.service", AGENT), state_with_job="active")
-    units = {"a.socket": socket, "slow.service": Unit(state_with_job="deactivating")}
-    graph = Graph(lambda names: [units.get(each, Unit()) for each in names], {})
-    assert deadlocked(graph, ["a.socket"]) == []
+from raftd.ha.systemd.processes import Groups, users_of
 
 
 def test_a_program_on_a_mount_of_the_set_is_not_known_to_be_missing(tmp_path):
@@ -56,7 +20,7 @@ def test_a_program_on_a_mount_of_the_set_is_not_known_to_be_missing(tmp_path):
     assert (files.is_missing("sh", []), files.is_missing("no-such-program", [])) == (False, True)
 
 
-def test_only_mac_addresses_are_taken_from_the_file_of_an_address(tmp_path):
+def test_only_mac_addresses_are_read_from_the_conflict_file_of_an_address(tmp_path):
     (directory := tmp_path / "run/raftd-address").mkdir(parents=True)
     (directory / "192.0.2.10").write_bytes(b"02:00:00:00:00:0a\n\xff\x1b[2J\n")
     os.mkfifo(directory / "192.0.2.11")
@@ -65,7 +29,21 @@ def test_only_mac_addresses_are_taken_from_the_file_of_an_address(tmp_path):
 
 
 @pytest.mark.system
-def test_a_process_in_a_directory_is_named(tmp_path):
+def test_a_process_is_listed_as_a_user_of_its_working_directory(tmp_path):
     with subprocess.Popen(["cat"], cwd=tmp_path, stdin=subprocess.PIPE) as process:
         assert users_of(str(tmp_path)) == [f"cat {process.pid}"]
         assert users_of(str(tmp_path)[:-1]) == []
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_a_control_group_is_found_however_systemd_escapes_it(tmp_path, seed):
+    chance, groups, names = random.Random(seed), Groups(), ["io.slice", "io-a.slice", "cpu.service"]
+    groups._top, groups._root = str(tmp_path), chance.choice(("", "/container"))
+    path = tmp_path.joinpath(groups._root[1:], *(chance.choice(("", "_")) + n for n in names))
+    group = "/".join([chance.choice(("", groups._root)), *names])
+    assert not groups.may_be_populated(group)
+    path.mkdir(parents=True)
+    assert groups.may_be_populated(group), "it cannot be read"
+    (path / "cgroup.procs").write_text("7\n")
+    groups.kill(group)
+    assert (groups.processes(group), (path / "cgroup.kill").read_text()) == ([7], "1")

@@ -7,61 +7,16 @@ from types import SimpleNamespace
 import pytest
 
 from raftd.ha.agent import start_blockers
-from raftd.ha.base.background import Background
-from raftd.ha.local import runner
 from raftd.ha.local.stopper import Stopper
 from raftd.ha.local.systemctl import Systemctl
-from tests.raftd.ha.agent.elections_host import FakeFiles, FakeWorker
-from tests.raftd.ha.unit_graph import APP, BOOT, IP, graph
+from tests.raftd.ha.local.fake_systemd import Systemd, find_set, nothing
+from tests.raftd.ha.unit_graph import APP, BOOT, IP
 
 MOUNT = "a.mount"
 
 
-class Systemd:
-    """In place of Systemctl. `calls` has the verb and the last word of each."""
-
-    def __init__(self, facts):
-        self.facts, self.calls = set(facts), []
-
-    def show(self, names, wait):
-        self.calls.append(("show", names[-1]))
-        found = graph(*self.facts)
-        failed = {name for name in names if f"{name} has failed" in self.facts}
-        return [found[n]._replace(state="failed") if n in failed else found[n] for n in names]
-
-    def query(self, wait, *words):
-        return self.run(wait, *words)
-
-    def run(self, wait, *words):
-        self.calls.append((words[0], words[-1]))
-        self.facts -= {f"{name} is active" for name in words if words[0] == "stop"}
-        return f"ExecStart={{ path=/bin/{words[-1]} ; argv[]=x ; ignore_errors=no ; }}"
-
-
-def nothing(*_):
-    return []
-
-
-def find_set(monkeypatch, systemd, *, fences=False):
-    """Returns the runner and its obstacles. The host has only the elected unit's program."""
-    for module in (runner, start_blockers):
-        monkeypatch.setattr(module, "Systemctl", lambda _: systemd)
-    files = FakeFiles(SimpleNamespace(elected=APP, agent=None, process=None))
-    files.hints, files.unregistered_agents = dict, list
-    files.is_missing = lambda program, _: program != f"/bin/{APP}"
-    host = SimpleNamespace(now=float, processes=nothing, escaped=nothing, forget=nothing)
-    host.etc = host.programs = Background(float, FakeWorker())
-    host.may_be_populated = nothing
-    host.link_problem = lambda unit: f"{unit} has no link"
-    host.load_spared, host.script = lambda _: {}, lambda _: ""
-    running = runner.Runner(APP, host, files, fences=fences)
-    running.refresh(nothing)
-    queue = SimpleNamespace(unit=APP, page=lambda _: SimpleNamespace(items=()))
-    return running, start_blockers.StartBlockers(running, queue, host, files)
-
-
 @pytest.mark.parametrize("seed", range(12))
-def test_a_set_is_found_again_only_if_another_unit_may_keep_its_mount(monkeypatch, seed):
+def test_a_stop_rediscovers_the_set_only_if_another_unit_may_need_its_mount(monkeypatch, seed):
     """The lease may be running out, and that search takes many calls."""
     chance, fences, has_user = random.Random(seed), seed % 3 == 0, seed % 2 == 0
     facts = [f"{APP} pulls {MOUNT}", f"{APP} is active", f"{MOUNT} is active"]
@@ -82,7 +37,9 @@ def test_a_set_is_found_again_only_if_another_unit_may_keep_its_mount(monkeypatc
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_a_set_needs_the_programs_that_its_triggers_start_but_no_side_job(monkeypatch, seed):
+def test_a_missing_program_blocks_the_start_for_a_triggered_service_but_not_a_side_job(
+    monkeypatch, seed
+):
     chance, facts, needed, failed = random.Random(seed), [], [], []
     for job in "abc":
         trigger, service = f"{job}.{chance.choice(('timer', 'socket', 'path'))}", f"{job}.service"
@@ -115,7 +72,7 @@ def test_the_dependency_that_prevented_a_start_is_identified(monkeypatch):
     assert running.find_failed_dependency(nothing) == "its dependency b.service has failed"
 
 
-def test_a_failed_query_is_not_a_service_without_programs(monkeypatch):
+def test_a_failed_query_for_the_programs_of_a_service_is_repeated(monkeypatch):
     _, blockers = find_set(monkeypatch, Systemd(()))
     outputs = ["", "", "ExecStart={ path=/bin/gone ; argv[]=x ; ignore_errors=no ; }"]
     failing = Systemctl(SimpleNamespace(now=count().__next__))
@@ -127,7 +84,7 @@ def test_a_failed_query_is_not_a_service_without_programs(monkeypatch):
 
 @pytest.mark.parametrize("is_oneshot", [False, True])
 @pytest.mark.parametrize("starts", [False, True])
-def test_only_a_one_shot_side_job_may_fail(monkeypatch, is_oneshot, starts):
+def test_only_a_one_shot_side_job_can_fail_without_failing_the_set(monkeypatch, is_oneshot, starts):
     job = "job.service"
     facts = [f"{APP} is active", f"{job} part_of {APP}", *[f"{APP} pulls {job}"] * starts]
     systemd = Systemd(facts + [f"{job} is oneshot"] * is_oneshot)
@@ -141,7 +98,7 @@ def test_only_a_one_shot_side_job_may_fail(monkeypatch, is_oneshot, starts):
     assert running.failed_jobs == (job,) * may_fail
 
 
-def test_a_start_that_the_guard_has_skipped_does_not_replace_the_agents_own(monkeypatch):
+def test_the_agent_starts_a_unit_whose_pending_start_job_the_guard_has_skipped(monkeypatch):
     """The set was discovered while an administrator's start job was pending on this standby."""
     running, _ = find_set(monkeypatch, systemd := Systemd(()))
     running.units[APP] = running.root._replace(state="activating", state_with_job="inactive")

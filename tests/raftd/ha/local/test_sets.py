@@ -1,12 +1,10 @@
-"""What belongs to an elected unit, what is refused, and the agent's files."""
+"""Which units belong to the set of an elected unit, and which sets are refused."""
 
 from __future__ import annotations
 
 import pytest
 
-from raftd.ha.base.margins import Margins
 from raftd.ha.local.admission import validate_set
-from raftd.ha.local.files import Files, SavedLease
 from raftd.ha.systemd.unit import read
 from raftd.ha.systemd.unit_set import (
     SetUnit,
@@ -43,7 +41,7 @@ from tests.raftd.ha.unit_graph import APP, BOOT, IP, IP_ETH1, graph
         ([f"{APP} pulls a.mount", "elected.service pulls a.mount"], []),
     ],
 )
-def test_what_belongs_to_a_set(facts, expected):
+def test_dependencies_determine_the_members_of_a_set_and_their_roles(facts, expected):
     found = discover(graph(*facts), APP, {"elected.service"})
     assert [each[:3] for each in found] == [(APP, "elected", True), *expected]
 
@@ -77,20 +75,20 @@ def test_a_set_is_compared_with_other_hosts_by_the_names_that_earlier_releases_r
 
 
 @pytest.mark.parametrize("other, shared_units", [("active", []), ("inactive", [IP_ETH1])])
-def test_a_refused_set_leaves_a_shared_address_only_where_the_other_set_runs(other, shared_units):
+def test_a_refused_set_stops_a_shared_address_unless_the_other_set_is_running(other, shared_units):
     others = {"b.service": [SetUnit("b.service", "elected"), SetUnit(IP, "address")]}
     verdict = validate_set(graph(f"{APP} pulls {IP_ETH1}", f"b.service is {other}"), APP, others)
     assert "both need" in str(verdict.refusal)
     assert [each.name for each in (*verdict.members, *verdict.shared_units)] == [APP, *shared_units]
 
 
-def test_an_address_must_not_move_by_itself_and_with_a_unit():
+def test_a_set_is_refused_if_its_address_is_also_elected_separately():
     verdict = validate_set(graph(f"{APP} pulls {IP}"), APP, {IP: [SetUnit(IP, "elected")]})
     assert "disable --now raftd-elect@raftd-address@192.0.2.10-24` on all" in str(verdict.refusal)
 
 
 @pytest.mark.parametrize("name", [BOOT, "network.target", "raftd@node1.service"])
-def test_what_each_host_needs_is_refused_and_left_alone(name):
+def test_a_unit_that_every_host_needs_is_refused_and_not_managed(name):
     verdict = validate_set(graph(f"{BOOT} pulls network.target"), name, {})
     assert (verdict.members, "must run on every host" in str(verdict.refusal)) == ([], True)
 
@@ -102,32 +100,10 @@ def test_a_target_may_pull_in_only_its_parts_and_what_runs_everywhere():
         assert validate_set(graph(*facts, remedy), "t.target", {}).refusal is None
 
 
-def test_quoted_names_and_the_control_group_of_a_stopped_unit():
+def test_unit_names_are_unquoted_and_the_control_group_of_a_stopped_unit_is_derived():
     (unit,) = read('Id=a@1.service\nSlice=system-a.slice\nWants="br\\\\x2dlan.service"\n')
     assert unit.pulls == ("br\\x2dlan.service",)
     assert unit.group == "/system.slice/system-a.slice/a@1.service"
-
-
-def test_the_next_process_finds_the_lease_also_that_of_release_0_1(tmp_path):
-    permit = tmp_path / "run/raftd-elect" / APP
-    permit.parent.mkdir(parents=True)
-    files = Files(APP, str(tmp_path))
-    assert files.load_lease() is None
-    for memory in (SavedLease(2**62, 99.5, Margins(2.5, 0)), SavedLease(7, None, Margins())):
-        files.save_lease(memory, permits=bool(memory.until))
-        assert (files.load_lease(), bool(permit.read_text())) == (memory, bool(memory.until))
-    permit.write_text(f"{42:20} {99500:20}")
-    assert (files.load_lease(), files.permits()) == (SavedLease(42, 99.5, Margins()), True)
-
-
-def test_of_two_agents_that_start_together_the_second_sees_the_first_set(tmp_path):
-    (tmp_path / "run/raftd-elect").mkdir(parents=True)
-    first, second = Files(APP, str(tmp_path)), Files("b.service", str(tmp_path))
-    members = [SetUnit(APP, "elected"), SetUnit(IP, "address", group="/x")]
-    first.register()
-    assert first.save(members, {})
-    assert not second.save([SetUnit(IP, "address")], {})
-    assert second.other_sets() == {APP: members}
 
 
 def test_a_fenced_set_keeps_a_mount_that_another_unit_uses():

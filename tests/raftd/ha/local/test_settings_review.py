@@ -8,7 +8,7 @@ from raftd.ha.local import settings, settings_review
 from raftd.ha.local.settings import CheckSettings
 from raftd.ha.systemd.unit import Unit
 from raftd.workloads.agents import Report, differences
-from tests.raftd.ha.local.test_checks import TEN
+from tests.raftd.ha.unit_graph import IP
 
 TCP = "[check]\ntcp = 80\n"
 CHANGES = [
@@ -21,7 +21,7 @@ CHANGES = [
 
 def report(text):
     chosen = settings.from_table(tomllib.loads(text))
-    return Report(in_effect=settings_review.in_effect(chosen, [TEN]))
+    return Report(in_effect=settings_review.in_effect(chosen, [IP]))
 
 
 def test_every_setting_is_compared_except_the_targets():
@@ -40,7 +40,7 @@ def test_a_check_cannot_be_both_optional_and_exclusive():
         report(f"{TCP}required = false\nexclusive = true")
 
 
-def test_files_without_effect_are_found(tmp_path, monkeypatch):
+def test_unused_and_misnamed_settings_files_are_reported(tmp_path, monkeypatch):
     monkeypatch.setattr(settings, "DIRECTORY", str(tmp_path))
     for name in ("a.toml", "a.toml~", ".#a.toml", "a.sh", "b.toml", "b.service.toml", "c.conf"):
         (tmp_path / name).touch()
@@ -52,23 +52,25 @@ def test_files_without_effect_are_found(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("names", "more", "warns"),
     [
-        ([TEN], {}, False),
-        ([TEN, "job.service"], {}, True),
-        ([TEN, "app.service"], {}, True),
-        ([TEN, "job.service"], {"standby": False}, False),
-        (["lb.target", TEN, "job.service"], {}, True),
-        (["lb.target", TEN, "app.service"], {}, False),
-        (["lb.target", TEN, "app.service"], {"required": False}, True),
-        (["job.service", TEN], {}, False),
+        ([IP], {}, False),
+        ([IP, "job.service"], {}, True),
+        ([IP, "app.service"], {}, True),
+        ([IP, "job.service"], {"standby": False}, False),
+        (["lb.target", IP, "job.service"], {}, True),
+        (["lb.target", IP, "app.service"], {}, False),
+        (["lb.target", IP, "app.service"], {"required": False}, True),
+        (["job.service", IP], {}, False),
     ],
 )
-def test_an_address_whose_standbys_are_no_longer_checked(names, more, warns):
+def test_a_unit_that_keeps_the_check_of_an_address_off_standbys_causes_a_warning(
+    names, more, warns
+):
     units = {name: Unit(is_oneshot=name == "job.service") for name in names}
     check = CheckSettings("tcp", "localhost:80", **more)
     assert bool(settings_review.skipped_standbys(check, names[0], units)) == warns
 
 
-def test_pgrep_must_not_find_raftd_or_its_own_parent():
+def test_a_pgrep_check_that_would_match_raftd_or_its_own_parent_causes_a_warning():
     def warns(command):
         return settings_review.false_match(CheckSettings("command", command), ["nginx.service"], "")
 

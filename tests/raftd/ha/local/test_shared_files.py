@@ -1,4 +1,4 @@
-"""The agents of one host share files, and none of them may overrule what another has written."""
+"""The files that an agent shares with its next process, and with the agents of other sets."""
 
 import fcntl
 
@@ -84,3 +84,25 @@ def test_no_other_agent_can_save_between_the_comparison_and_the_write_of_a_set(t
     before_each_write(files, try_to_lock)
     assert files.save(with_address(APP), {})
     assert files.sets_with(IP) == [APP]
+
+
+def test_the_next_process_loads_the_saved_lease_even_from_an_agent_of_release_0_1(tmp_path):
+    permit = tmp_path / "run/raftd-elect" / APP
+    permit.parent.mkdir(parents=True)
+    files = Files(APP, str(tmp_path))
+    assert files.load_lease() is None
+    for memory in (SavedLease(2**62, 99.5, Margins(2.5, 0)), SavedLease(7, None, Margins())):
+        files.save_lease(memory, permits=bool(memory.until))
+        assert (files.load_lease(), bool(permit.read_text())) == (memory, bool(memory.until))
+    permit.write_text(f"{42:20} {99500:20}")
+    assert (files.load_lease(), files.permits()) == (SavedLease(42, 99.5, Margins()), True)
+
+
+def test_of_two_agents_that_start_together_the_second_sees_the_first_set(tmp_path):
+    (tmp_path / "run/raftd-elect").mkdir(parents=True)
+    first, second = Files(APP, str(tmp_path)), Files("b.service", str(tmp_path))
+    members = [SetUnit(APP, "elected"), SetUnit(IP, "address", group="/x")]
+    first.register()
+    assert first.save(members, {})
+    assert not second.save([SetUnit(IP, "address")], {})
+    assert second.other_sets() == {APP: members}

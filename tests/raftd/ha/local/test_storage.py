@@ -1,66 +1,26 @@
 """Which services are a set's storage helpers, and which devices must exist before its start."""
 
-from itertools import pairwise
-
 import pytest
 
 from raftd.ha.local.files import Files
 from raftd.ha.systemd.storage import Storage, find_storage
 from raftd.ha.systemd.unit_set import discover
+from tests.raftd.ha.local.storage_layouts import (
+    ACTIVATE,
+    BY_UUID,
+    DISK,
+    FSCK,
+    LAYOUTS,
+    LUKS,
+    LVM,
+    MAPPED,
+    MOUNT,
+    OTHER,
+    PLAIN,
+    UNLOCK,
+    chain,
+)
 from tests.raftd.ha.unit_graph import APP, BOOT, graph
-
-MOUNT = "a.mount"
-OTHER = "other.service"
-FSCK = "systemd-fsck@a.service"
-UNLOCK = "systemd-cryptsetup@a.service"
-ACTIVATE = "volume@a.service"
-DISK = "dev-sdb.device"
-MAPPED = "dev-mapper-a.device"
-VOLUME = "dev-vg-a.device"
-BY_UUID = r"dev-disk-by\x2duuid-1.device"
-
-
-def chain(*names):
-    """Return the facts with which each unit requires the next one, and starts after it."""
-    facts = []
-    for user, needed in pairwise(names):
-        facts += [f"{user} pulls {needed}", f"{user} requires {needed}", f"{needed} before {user}"]
-    return facts
-
-
-def mounted_from(device):
-    return chain(APP, MOUNT, FSCK, device) + chain(MOUNT, device)
-
-
-PLAIN = mounted_from(DISK)
-LUKS = mounted_from(MAPPED) + chain(MAPPED, UNLOCK, DISK)
-LVM = mounted_from(VOLUME) + chain(MOUNT, ACTIVATE, DISK)
-LUKS_ON_LVM = mounted_from(MAPPED) + chain(MAPPED, UNLOCK, VOLUME) + chain(MOUNT, ACTIVATE, DISK)
-LAYOUTS = {
-    "plain": (PLAIN, {FSCK}),
-    "luks": (LUKS, {FSCK, MAPPED, UNLOCK}),
-    "lvm": (LVM, {FSCK, VOLUME, ACTIVATE}),
-    "luks-on-lvm": (LUKS_ON_LVM, {FSCK, MAPPED, UNLOCK, VOLUME, ACTIVATE}),
-    "lvm-on-luks": (
-        mounted_from(BY_UUID) + chain(MOUNT, ACTIVATE, MAPPED, UNLOCK, DISK),
-        {FSCK, BY_UUID, ACTIVATE, MAPPED, UNLOCK},
-    ),
-    "service-unlocks": (mounted_from(BY_UUID) + chain(APP, UNLOCK, DISK), {FSCK, BY_UUID, UNLOCK}),
-    "service-activates": (
-        [*mounted_from(VOLUME), *chain(APP, ACTIVATE, DISK), f"{ACTIVATE} before {MOUNT}"],
-        {FSCK, VOLUME, ACTIVATE},
-    ),
-    "part-activates": ([*LVM, f"{ACTIVATE} part_of {APP}"], {FSCK, VOLUME}),
-    "own-target": (
-        mounted_from(VOLUME) + chain(MOUNT, "san.target", ACTIVATE, DISK),
-        {FSCK, VOLUME, ACTIVATE},
-    ),
-    "raw-device": (chain(APP, MAPPED, UNLOCK, DISK), {MAPPED, UNLOCK}),
-    "wanted-afterwards": (
-        [*PLAIN, f"{MOUNT} pulls grow.service", f"{MOUNT} before grow.service"],
-        {FSCK, "grow.service"},
-    ),
-}
 
 
 def storage_of(units, others=(), previous=()):
@@ -142,7 +102,7 @@ def test_a_replicated_disk_has_no_helpers():
     assert not any(storage)
 
 
-def test_a_helper_of_one_mount_does_not_excuse_the_device_of_another():
+def test_the_device_of_a_mount_must_exist_although_another_mount_has_a_helper():
     quota = "systemd-quotacheck.service"
     with_quota = [f"b.mount pulls {quota}", f"b.mount before {quota}", f"{FSCK} before {quota}"]
     storage = storage_of(graph(*LUKS, *chain(APP, "b.mount", BY_UUID), *with_quota))
@@ -185,7 +145,7 @@ def test_a_volume_that_the_set_could_not_unlock_again_is_left_alone():
     assert storage_of(units) == Storage([], {}, ["/dev/disk/by-uuid/1"])
 
 
-def test_a_device_is_missing_until_udev_calls_it_ready(tmp_path):
+def test_a_device_counts_as_missing_while_udev_marks_it_as_not_ready(tmp_path):
     files = Files(APP, str(tmp_path))
     assert files.lacks_device("/dev/md0")
     for directory in ("dev", "run/udev/data"):

@@ -3,8 +3,8 @@
 import pytest
 
 from raftd.ha.local.stopper import Stopper
-from tests.raftd.ha.local.test_runner import Systemd, find_set, nothing
-from tests.raftd.ha.local.test_storage import (
+from tests.raftd.ha.local.fake_systemd import Systemd, find_set, nothing
+from tests.raftd.ha.local.storage_layouts import (
     ACTIVATE,
     FSCK,
     LUKS_ON_LVM,
@@ -59,7 +59,7 @@ def test_a_helper_that_does_not_stop_keeps_the_lock(monkeypatch):
     assert stopper_of(monkeypatch, systemd).stop(nothing) == [UNLOCK]
 
 
-def test_a_helper_stays_for_a_unit_that_has_begun_to_use_it(monkeypatch):
+def test_a_helper_keeps_running_if_another_unit_has_begun_to_use_it(monkeypatch):
     systemd = RunningSet()
     stopper = stopper_of(monkeypatch, systemd)
     systemd.facts |= {*chain(OTHER, ACTIVATE), f"{OTHER} is active"}
