@@ -86,12 +86,14 @@ def scan(tmp_path, monkeypatch):
     ],
     ids=lambda value: ascii(value)[:30],
 )
-def test_a_path_is_data_only_if_it_stays_behind(scan, mounts, mount_id, flags, path, expected):
+def test_a_path_is_local_data_only_if_a_failover_would_leave_its_data_behind(
+    scan, mounts, mount_id, flags, path, expected
+):
     assert scan(mounts, mount_id, flags, path) == ([expected] if expected else [])
 
 
 @pytest.mark.parametrize("how", [{"owner": 0}, {"owner": 0, "user": 0}, {"root": "/var/lib/app"}])
-def test_a_chroot_and_a_directory_of_root_are_not_data(scan, how):
+def test_a_working_directory_is_not_data_if_root_owns_it_or_it_is_a_chroot(scan, how):
     assert scan(HOST, 1, CWD, "/var/lib/app", **how) == []
 
 

@@ -9,16 +9,18 @@ import pytest
 from raftctl.commands.ha.units_add import add
 from raftd.ha.base.failure import Failure
 from raftd.ha.local import settings
-from raftd.ha.local.command import HookCommand, execute_redacted
-from raftd.ha.local.files import Files
-from raftd.ha.provision import adding, conflicts, effects, existing, plan, request
+from raftd.ha.provision import effects, existing, plan, request
 from raftd.ha.systemd.unit import ip_of
-from raftd.workloads.agents import Report
-from raftd.workloads.services import Candidate
-from raftd.workloads.status import Status
-from tests.raftd.ha.provision.test_provision import ask
+from tests.raftd.ha.provision.setups import (
+    apply,
+    ask,
+    change,
+    elected,
+    running,
+)
 from tests.raftd.ha.unit_graph import APP, IP, graph
 
+__all__ = ["elected"]
 VALUES = {
     "ttl": ["30s", "45.5s", "default"],
     "stop_time": ["0s", "3s", "default"],
@@ -31,33 +33,6 @@ VALUES = {
     "grace": ["30s", "600s", "default"],
 }
 ADDRESSES = ["192.0.2.10/24", "192.0.2.11/24/br-a+b", "2001:db8::10/64"]
-
-
-@pytest.fixture(autouse=True)
-def _is_elected(own):
-    own.pending.parent.mkdir(parents=True)
-    Files(APP).register()
-
-
-def running(own, *more):
-    addresses = own.listed(own.drop_in(APP))
-    active = [f"{each} is active" for each in (APP, plan.agent_unit(APP), *addresses)]
-    return graph(*active, *(f"{APP} pulls {each}" for each in addresses), *more)
-
-
-def apply(own, asked):
-    made = plan.make(asked, units := running(own))
-    for path, body in made.writes.items():
-        own.write(path, body)
-    for path in made.deletes:
-        own.delete(path)
-    Files(APP).save(made.members, {})
-    return made, [ip_of(each) for each in effects.stopped(made, units, is_standby=False)]
-
-
-def change(added=(), removed=(), **options):
-    found = existing.changed("app", request.address_units(added, None), removed)
-    return request.with_settings(found, options)
 
 
 def parsed(words):
@@ -105,23 +80,12 @@ def test_set_changes_only_what_is_given_and_show_repeats_the_result(own, seed):
 
 @pytest.mark.system
 @pytest.mark.parametrize("shell", ["sh", "bash"])
-def test_the_printed_command_survives_a_shell_and_a_terminal(own, shell):
+def test_the_command_that_show_prints_is_printable_and_reaches_a_shell_unchanged(own, shell):
     command = "-a\n\t'b' \"$(c)\" `d` \\c %s !e \x1b[0m1 \u202e ü"
     line = existing.add_command(APP, apply(own, ask("app", notify=command))[0].members)
     assert line.isprintable()
     words = subprocess.check_output([shell, "-c", f"printf '%s\\0' {line}"], text=True)
     assert parsed(words.split("\0")[:-1]).table == {"notify": command}
-
-
-@pytest.mark.system
-def test_the_output_of_a_notify_command_has_no_password(capfd):
-    hook, output = HookCommand(lambda: execute_redacted("echo token=s3cret >&2; exit 3")), ""
-    for _ in adding.polls():
-        output += capfd.readouterr().out
-        if output and hook.has_exited():
-            break
-    hook.close()
-    assert (output, hook.status) == ("token=***\n", 3)
 
 
 EDITED = {
@@ -144,7 +108,7 @@ EDITED = {
     ],
     ids=str,
 )
-def test_an_edited_file_must_agree_with_each_option(own, option):
+def test_set_refuses_an_option_that_contradicts_an_edited_settings_file(own, option):
     apply(own, ask("app", **EDITED))
     own.settings.write_text(own.settings.read_text() + "interval = 7\n")
     made, _ = apply(own, change(**EDITED))
@@ -156,7 +120,7 @@ def test_an_edited_file_must_agree_with_each_option(own, option):
     assert "s3cret" not in str(raised.value)
 
 
-def test_set_neither_drops_nor_keeps_an_address_against_the_request(own):
+def test_set_refuses_if_an_edited_or_deleted_drop_in_would_keep_or_drop_an_address(own):
     apply(own, ask("app 192.0.2.10/24"))
     own.drop_in(APP).write_text(f"[Unit]\nRequires={IP}\n")
     with pytest.raises(Failure, match=r"raftd-units\.conf starts 192\.0\.2\.10"):
@@ -166,43 +130,3 @@ def test_set_neither_drops_nor_keeps_an_address_against_the_request(own):
         plan.make(change(ttl="9"), running(own, f"{IP} is active"))
     assert plan.make(change(removed=["192.0.2.10"]), running(own, f"{IP} is active")).former == [IP]
     assert not plan.make(change(ttl="9"), graph()).starts_agent
-
-
-def test_a_lock_that_another_set_holds_is_refused(own):
-    made, _ = apply(own, ask("app 192.0.2.10/24"))
-    ours, theirs = (Candidate("node2", 1, f"{Status.PART}{n}", 0) for n in (APP, "mail.target"))
-    for lock in (APP, IP, "raftd-address@192.0.2.10"):
-        conflicts.check_locks(made, {lock: [ours, theirs], "other.service": [theirs]})
-        with pytest.raises(Failure, match=r"mail\.target on node2 holds the lock of (app|192)"):
-            conflicts.check_locks(made, {lock: [theirs]})
-
-
-def test_only_a_change_that_causes_an_outage_is_refused(own):
-    apply(own, ask("app 192.0.2.10/24", http="http://192.0.2.10/"))
-    effects.prevent_outage(plan.make(change(grace="600"), running(own)), "still starting")
-    for asked, reason in (
-        (change(tcp="81"), "would stop"),
-        (change(removed=["192.0.2.10"]), "the check needs"),
-        (change(fence=True), "without a watchdog"),
-    ):
-        with pytest.raises(Failure, match=reason):
-            effects.prevent_outage(plan.make(asked, running(own)), "refused")
-
-
-def test_a_new_standby_names_what_it_stops_and_lacks():
-    user = "user.service"
-    facts = (f"{user} pulls {APP}", f"{user} requires {APP}", f"{user} is active")
-    made = plan.make(ask("app"), units := graph(f"{APP} is active", *facts))
-    assert effects.stopped(made, units, is_standby=True) == [APP, user]
-    holder = Report("running", (APP, IP), in_effect=("ttl = 5s",))
-    assert effects.differences(made, units, holder) == [
-        f"lacks {IP}",
-        "has ttl = 15s instead of 5s",
-    ]
-
-
-@pytest.mark.parametrize("url, count", [("b/health", 0), ("a/helth", 1), ("a/x?s3cret", 0)])
-def test_a_mistyped_path_differs_from_the_holder(url, count):
-    usual, own = (plan.make(ask("app", http=f"http://{e}"), graph()) for e in ("a/health", url))
-    holder = Report(check_digest=effects.check_digest(usual.settings.check))
-    assert len(effects.differences(own, graph(), holder)) == count

@@ -8,10 +8,9 @@ import pytest
 
 from raftd.ha.base.failure import Failure
 from raftd.ha.provision import ordering, plan
-from tests.raftd.ha.provision.test_provision import MOUNT, PART, WRAPPER, with_disk
+from tests.raftd.ha.provision.setups import MOUNT, PART, WRAPPER
 from tests.raftd.ha.unit_graph import APP, IP, graph
 
-__all__ = ["with_disk"]
 LINES = {IP: f"After={IP}\n", MOUNT: "RequiresMountsFor=/srv/shop\n"}
 BOTH = f"[Unit]\n{LINES[IP]}{LINES[MOUNT]}"
 LIKE_NFS = [*pairwise([PART, "nfs-client.target", "remote-fs-pre.target", MOUNT])]
@@ -67,7 +66,7 @@ def has_cycle(pairs):
     return False
 
 
-def test_exactly_the_cycles_are_omitted_whatever_is_loaded_already(own):
+def test_only_dependencies_that_close_a_cycle_are_omitted_even_if_systemd_has_loaded_them(own):
     parts = [f"{each}.service" for each in "abcd"]
     files = {own.drop_in(each): BOTH for each in parts}
     wanted = [(first, part) for first in LINES for part in parts]
