@@ -23,14 +23,19 @@ from raftd.ha.base.plain_files import DRBD_MAJOR, text_of
 from raftd.ha.base.text import clean
 from raftd.ha.systemd.unit import unescaped
 
-_MAX_PROCESSES, _MAX_FILES, _MAX_DIRECTORIES = 32, 256, 4
-"""These limit the work for a busy unit. Its first processes open their data files early."""
+# These limit the work for a busy unit. Its first processes open their data files early.
+_MAX_PROCESSES = 32
+_MAX_FILES = 256
+_MAX_DIRECTORIES = 4
 _STATE = "/var/lib/"
 _LOCAL = {"ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "jfs", "reiserfs", "bcachefs"}
+"""The types of file systems that are stored on this host's own disks."""
 _NOT_DATA = (
-    r"^(?!/)|^/(dev|proc|sys|run)/| \(deleted\)$"
+    r"^(?!/)"  # a socket or a pipe, such as socket:[7]
+    r"|^/(dev|proc|sys|run)/| \(deleted\)$"
     r"|[/._-](logs?|(py)?caches?|te?mp|pid|locks?|lck)([/._-]|$)"
     r"|[/.]\d{10}$"  # a numbered temporary file, such as a response that a proxy is buffering
+    # the files of a container engine, except for its volumes
     r"|/(lib|share)/(docker|containerd|containers)/(?!(storage/)?volumes/)"
 )
 
@@ -41,70 +46,135 @@ def directories(
     """Return the topmost directories with local data, as printable paths on the host.
 
     `processes` has the PIDs of each unit. The mounts among `units` move with the set."""
-    moving = [f"/{unescaped(each)}" for each in units if each.endswith(".mount")]
-    found, table = set[str](), cache(read_mounts)
-    viewers = {os.readlink(f"{proc}/self/ns/mnt"): f"{proc}/self"}
-    for process in (f"{proc}/{pid}" for pids in processes for pid in islice(pids, _MAX_PROCESSES)):
+    moving = [f"/{unescaped(unit)}" for unit in units if unit.endswith(".mount")]
+    mounts_of = cache(read_mounts)
+    host = f"{proc}/self"
+    # The first process in each mount namespace supplies the mount table. Later ones may be workers
+    # in a chroot, whose own tables omit the mounts outside it.
+    viewers = {os.readlink(f"{host}/ns/mnt"): host}
+    data_directories = set()
+    for process in _first_processes(processes, proc):
         with suppress(OSError):  # the process has exited
-            root, namespace = os.readlink(f"{process}/root"), os.readlink(f"{process}/ns/mnt")
-            viewer = viewers.setdefault(namespace, process)  # its workers may be in a chroot
+            root = os.readlink(f"{process}/root")
+            namespace = os.readlink(f"{process}/ns/mnt")
+            viewer = viewers.setdefault(namespace, process)
             for link, path, flags, mount_id in _candidates(process, root):
-                mounts = [each for each in table(viewer) if mount_id in {"", each.id}]
-                if on_host := _host_path(path, mounts, table(f"{proc}/self"), moving):
-                    found.update(_data_directory(process, link, on_host, flags))
-    topmost = [a for a in found if not any(a.startswith(f"{b}/") for b in found)]
-    return sorted(map(clean, topmost))[:_MAX_DIRECTORIES]
+                mounts = mounts_of(viewer)
+                if mount_id:
+                    mounts = [mount for mount in mounts if mount.id == mount_id]
+                host_path = _host_path(path, mounts, mounts_of(host), moving)
+                if not host_path:
+                    continue
+                if directory := _data_directory(process, link, host_path, flags):
+                    data_directories.add(directory)
+    printable = [clean(directory) for directory in _topmost(data_directories)]
+    return sorted(printable)[:_MAX_DIRECTORIES]
+
+
+def _first_processes(processes: Iterable[Iterable[int]], proc: str) -> Iterator[str]:
+    """Yield the directories in /proc of the first processes of each unit."""
+    for pids in processes:
+        for pid in islice(pids, _MAX_PROCESSES):
+            yield f"{proc}/{pid}"
+
+
+def _topmost(paths: Collection[str]) -> list[str]:
+    """Return the paths that are not below another one."""
+    prefixes = tuple(f"{path}/" for path in paths)
+    return [path for path in paths if not path.startswith(prefixes)]
 
 
 def _candidates(process: str, root: str) -> Iterator[tuple[str, str, int, str]]:
-    """Yield the link, path, flags and mount ID of the working directory and each writable file."""
-    if (path := os.readlink(f"{process}/cwd")) != root:
-        yield "cwd", path, os.O_DIRECTORY, ""
+    """Yield the link, path, flags and mount ID of a process's writable files, and of its working
+    directory unless that is its `root`. The link is "fd/N" or "cwd", which has no mount ID."""
+    working_directory = os.readlink(f"{process}/cwd")
+    if working_directory != root:
+        yield "cwd", working_directory, os.O_DIRECTORY, ""
     with os.scandir(f"{process}/fd") as entries:
-        numbers = [each.name for each in islice(entries, _MAX_FILES) if int(each.name) > 2]
-    for number in numbers:
+        descriptors = [entry.name for entry in islice(entries, _MAX_FILES)]
+    for descriptor in descriptors:
+        if int(descriptor) <= 2:  # standard input, output and error
+            continue
         with suppress(OSError):  # the file has been closed
-            if _may_be_data(path := os.readlink(f"{process}/fd/{number}")):
-                words = text_of(f"{process}/fdinfo/{number}").split()  # pos, flags and mnt_id
-                if words and (flags := int(words[3], 8)) & (os.O_WRONLY | os.O_RDWR):
-                    yield f"fd/{number}", path, flags, words[5]
+            path = os.readlink(f"{process}/fd/{descriptor}")
+            if not _may_be_data(path):
+                continue
+            # The text begins with "pos: N flags: OCTAL mnt_id: ID". It is empty after a close.
+            words = text_of(f"{process}/fdinfo/{descriptor}").split()
+            if not words:
+                continue
+            flags = int(words[3], 8)
+            if flags & (os.O_WRONLY | os.O_RDWR):
+                mount_id = words[5]
+                yield f"fd/{descriptor}", path, flags, mount_id
 
 
 def _may_be_data(path: str) -> bool:
+    """Return False if the path looks like that of a log, cache, lock or temporary file."""
     return not re.search(_NOT_DATA, path.lower())
 
 
 def _host_path(path: str, mounts: list[Mount], host: list[Mount], moving: Collection[str]) -> str:
-    """Translate a path in a process's `mounts`. Return an empty string unless it stays behind."""
-    above = [each for each in reversed(mounts) if _is_inside(path, each.directory)]
-    mount = max(above, key=lambda each: len(each.directory), default=None)
-    if mount is None or not mount.is_writable or mount.device.startswith(f"{DRBD_MAJOR}:"):
+    """Translate a `path` in a process's `mounts` to the path in the `host`'s mounts. Return an
+    empty string unless the file is writable, and would stay on this host's disk in a failover.
+    `moving` are the mount points that fail over with the set."""
+    # The deepest mount contains the path. Of several on one directory, the last hides the others.
+    containing = [mount for mount in reversed(mounts) if _is_inside(path, mount.directory)]
+    if not containing:
         return ""
-    inner = _rebase(path, mount.directory, mount.root)
-    views = [each for each in host if each.device == mount.device and _is_inside(inner, each.root)]
-    views.sort(key=lambda each: len(each.root))
-    paths = [_rebase(inner, each.root, each.directory) for each in views]
-    is_local = any(v.kind in _LOCAL or (v.kind, v.directory) == ("overlay", "/") for v in views)
-    is_image = mount.directory == "/" and path not in paths
-    if not is_local or is_image or any(_is_inside(a, b) for a in paths for b in moving):
+    mount = max(containing, key=lambda candidate: len(candidate.directory))
+    if not mount.is_writable or mount.device.startswith(f"{DRBD_MAJOR}:"):
         return ""
-    return path if path in paths else paths[0]
+
+    # Find the host's mounts that show the same file. A mount of the whole file system comes first.
+    path_in_file_system = _rebase(path, mount.directory, mount.root)
+    same_device = [view for view in host if view.device == mount.device]
+    views = [view for view in same_device if _is_inside(path_in_file_system, view.root)]
+    views.sort(key=lambda view: len(view.root))
+    if not any(_is_local(view) for view in views):
+        return ""
+    host_paths = [_rebase(path_in_file_system, view.root, view.directory) for view in views]
+    for host_path in host_paths:
+        if any(_is_inside(host_path, directory) for directory in moving):
+            return ""
+    if path in host_paths:
+        return path
+    # If the process has a root file system of its own, the file is part of a container's image.
+    is_in_image = mount.directory == "/"
+    return "" if is_in_image else host_paths[0]
+
+
+def _is_local(mount: Mount) -> bool:
+    """Return whether one of the host's mounts is on its own disks. An overlay counts only as the
+    host's root file system, because other overlays typically belong to containers."""
+    return mount.kind in _LOCAL or (mount.kind == "overlay" and mount.directory == "/")
 
 
 def _is_inside(path: str, directory: str) -> bool:
+    """Return whether `path` is `directory` or lies below it."""
     return f"{path}/".startswith(f"{directory.rstrip('/')}/")
 
 
 def _rebase(path: str, old: str, new: str) -> str:
+    """Replace the directory `old` at the beginning of `path` with the directory `new`."""
     return new.rstrip("/") + path.removeprefix(old.rstrip("/"))
 
 
-def _data_directory(process: str, link: str, path: str, flags: int) -> Iterator[str]:
-    is_weak = flags & os.O_DIRECTORY or (flags & os.O_APPEND and flags & os.O_WRONLY)
-    if _may_be_data(path) and (path.startswith(_STATE) or not is_weak):
-        with suppress(OSError):
-            found = os.stat(f"{process}/{link}")
-            if stat.S_ISREG(found.st_mode) and found.st_size and found.st_nlink:
-                yield os.path.dirname(path)
-            elif link == "cwd" and 0 != found.st_uid == os.stat(process).st_uid:
-                yield path
+def _data_directory(process: str, link: str, path: str, flags: int) -> str:
+    """Return the directory whose data a result of `_candidates` reveals, or an empty string.
+    `path` is the candidate's path on the host."""
+    if not _may_be_data(path):
+        return ""
+    is_append_only = flags & os.O_APPEND and flags & os.O_WRONLY
+    is_weak_evidence = flags & os.O_DIRECTORY or is_append_only
+    if is_weak_evidence and not path.startswith(_STATE):
+        return ""
+    with suppress(OSError):  # the file has been closed
+        status = os.stat(f"{process}/{link}")
+        is_deleted = status.st_nlink == 0
+        if stat.S_ISREG(status.st_mode) and status.st_size > 0 and not is_deleted:
+            return os.path.dirname(path)
+        # A working directory counts only if the process's own user owns it, and is not root.
+        if link == "cwd" and status.st_uid != 0 and status.st_uid == os.stat(process).st_uid:
+            return path
+    return ""

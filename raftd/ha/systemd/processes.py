@@ -21,8 +21,14 @@ _MAX_USERS = 3
 _MAX_DESCRIPTORS = 512
 """Further escaped processes are found only through their parents and their scopes."""
 _SCOPE_S = 0.01
+"""How long to wait for the start times of a scope's processes."""
 _EXEC_S = 2.0
 """A process that systemd has forked executes its program within this time."""
+# The positions of fields in the result of `_status`.
+_STATE = 0
+_PARENT_PID = 1
+_THREAD_COUNT = 17
+_START_TICKS = 19
 
 
 class Groups:
@@ -35,27 +41,35 @@ class Groups:
         """systemd's own root, which is not empty in a container without a cgroup namespace."""
 
     def _path(self, group: str) -> str:
-        """Find a group's directory. Which names systemd escapes depends on its version."""
-        if os.path.isdir(path := f"{self._top}{self._root}{group.removeprefix(self._root)}"):
-            return path
-        path = f"{self._top}{self._root}"
-        for name in group.removeprefix(self._root).split("/")[1:]:
-            path += f"/_{name}" if os.path.isdir(f"{path}/_{name}") else f"/{name}"
+        """Return a group's directory, whether or not `group` includes systemd's own root."""
+        root_directory = f"{self._top}{self._root}"
+        relative = group.removeprefix(self._root)
+        if os.path.isdir(root_directory + relative):
+            return root_directory + relative
+        # systemd escapes some names with an underscore, and which ones depends on its version.
+        path = root_directory
+        for name in relative.split("/")[1:]:
+            escaped = f"{path}/_{name}"
+            path = escaped if os.path.isdir(escaped) else f"{path}/{name}"
         return path
 
     def may_be_populated(self, group: str) -> bool:
+        """Return whether a control group has processes, or exists but cannot be read."""
         path = self._path(group)
         return "populated 0" not in text_of(f"{path}/cgroup.events") and os.path.isdir(path)
 
     def can_see(self, group: str) -> bool:
+        """Return whether `group` is not empty, and this host has the cgroup v2 hierarchy."""
         return bool(group) and os.path.exists(f"{self._top}/cgroup.controllers")
 
     def processes(self, group: str) -> list[int]:
         """Return the PIDs in a control group and its descendants."""
-        found: list[int] = []
-        for directory, _, _ in os.walk(self._path(group)) if group else ():
-            found += [pid for pid in map(int, text_of(f"{directory}/cgroup.procs").split()) if pid]
-        return found
+        if not group:
+            return []
+        pids: list[int] = []
+        for directory, _, _ in os.walk(self._path(group)):
+            pids.extend(map(int, text_of(f"{directory}/cgroup.procs").split()))
+        return [pid for pid in pids if pid != 0]  # A process outside this PID namespace shows as 0.
 
     def kill(self, group: str) -> None:
         """Kill all processes in a control group. Raises OSError before Linux 5.14."""
@@ -79,48 +93,63 @@ class Escaped:
         self._known: dict[int, int] = {}
         """A pidfd for each known process, which is not affected by the reuse of its PID."""
         self._scopes: set[str] = set()
+        """The control groups of the scopes that belong to the unit."""
 
     def find(self, group: str, named: Collection[int] = ()) -> list[int]:
-        """Return the escaped PIDs. `named` are PIDs that systemd has just reported for the unit."""
+        """Return the PIDs of the unit's live processes outside its control group `group`, and
+        remember them. `named` are PIDs that systemd has just reported for the unit."""
         inside = set(self._groups.processes(group))
-        known = set(filter(self._track, list(self._known)))
+        # Forget the processes that have exited, and the scopes that are empty.
+        known = {pid for pid in list(self._known) if self._track(pid)}
         known.update(named)
-        self._scopes = set(filter(self._groups.processes, self._scopes))
+        self._scopes = {scope for scope in self._scopes if self._groups.processes(scope)}
+
         family = with_descendants(inside | known)
         outside = family - inside
-        new = set(map(_group, outside)) - self._scopes
-        self._scopes.update(each for each in new if self._owns(each, family))
+        outside_groups = {_group(pid) for pid in outside}
+        for outside_group in outside_groups - self._scopes:
+            if self._owns(outside_group, family):
+                self._scopes.add(outside_group)
         for scope in self._scopes:
             outside.update(self._groups.processes(scope))
-        return sorted(set(filter(self._track, [*named, *outside])) - inside)
+        candidates = [*named, *outside]
+        alive = {pid for pid in candidates if self._track(pid)}
+        return sorted(alive - inside)
 
     def _track(self, pid: int) -> bool:
-        """Return whether a process is alive, and remember it if it is."""
+        """Return whether a process is alive. If it is, keep a pidfd for it, up to a limit."""
         try:
-            handle = self._known.pop(pid, None) or os.pidfd_open(pid)
-        except OSError:
+            pidfd = self._known.pop(pid, None) or os.pidfd_open(pid)
+        except OSError:  # The process is gone, or no pidfd is available.
             return os.path.exists(f"/proc/{pid}")
-        (exits := select.poll()).register(handle, select.POLLIN)
-        if (is_alive := not exits.poll(0)) and handle < _MAX_DESCRIPTORS:
-            self._known[pid] = handle
+        poller = select.poll()
+        poller.register(pidfd, select.POLLIN)
+        is_alive = not poller.poll(0)  # A pidfd becomes readable when its process exits.
+        if is_alive and pidfd < _MAX_DESCRIPTORS:
+            self._known[pid] = pidfd
         else:
-            os.close(handle)
+            os.close(pidfd)
         return is_alive
 
     def close(self) -> None:
+        """Forget all processes, and close their pidfds."""
         while self._known:
-            os.close(self._known.popitem()[1])
+            _, pidfd = self._known.popitem()
+            os.close(pidfd)
 
     def _owns(self, group: str, family: set[int]) -> bool:
-        """Return whether `group` is a scope whose oldest process belongs to the unit. That excludes
-        a login session in which an administrator has started the daemon."""
+        """Return whether `group` is a scope whose oldest process is in `family`, the unit's known
+        processes. That excludes a login session from which an administrator started the daemon."""
         if not group.endswith(".scope"):
             return False
-        if family.issuperset(pids := self._groups.processes(group)):
-            return bool(pids)
-        with suppress(OSError):  # the next `find` tries again
-            born = self._background.attempt(lambda: [(_birth(pid), pid) for pid in pids], _SCOPE_S)
-            return min((each for each in born if each[0]), default=(0, 0))[1] in family
+        pids = self._groups.processes(group)
+        if not pids:
+            return False
+        if family.issuperset(pids):
+            return True
+        with suppress(OSError):  # After a timeout, the next `find` tries again.
+            oldest = self._background.attempt(lambda: _oldest(pids), _SCOPE_S)
+            return oldest in family
         return False
 
 
@@ -131,59 +160,99 @@ def stop_commands(pids: Iterable[int], *, was_empty: bool) -> set[int]:
     two: systemd.exec(5). A child of systemd that has neither variable may not have executed its
     program yet, so it counts while it is new. If the service `was_empty` when its stop began, such
     a process counts permanently, because it is a stop command that has cleared its environment."""
-    now, ticks_per_s = time.clock_gettime(time.CLOCK_BOOTTIME), os.sysconf("SC_CLK_TCK")
-    found = set()
+    now = time.clock_gettime(time.CLOCK_BOOTTIME)
+    ticks_per_s = os.sysconf("SC_CLK_TCK")
+    commands = set()
     for pid in pids:
-        names = {each.partition("=")[0] for each in text_of(f"/proc/{pid}/environ").split("\0")}
+        environment = text_of(f"/proc/{pid}/environ").split("\0")
+        variables = {entry.partition("=")[0] for entry in environment}
         fields = _status(pid)
-        is_unmarked = "INVOCATION_ID" not in names and fields[1:2] == ["1"]
-        is_new = bool(fields) and now < int(fields[19]) / ticks_per_s + _EXEC_S
-        if "SERVICE_RESULT" in names or (is_unmarked and (is_new or was_empty)):
-            found.add(pid)
-    return with_descendants(found)
+        if "SERVICE_RESULT" in variables:
+            commands.add(pid)
+            continue
+        is_child_of_systemd = bool(fields) and fields[_PARENT_PID] == "1"
+        if is_child_of_systemd and "INVOCATION_ID" not in variables:
+            started_at = int(fields[_START_TICKS]) / ticks_per_s
+            is_new = now < started_at + _EXEC_S
+            if is_new or was_empty:
+                commands.add(pid)
+    return with_descendants(commands)
 
 
 def users_of(directory: str) -> list[str]:
     """Return some processes that keep a mount busy, as "bash 4711", without accessing the mount."""
-    found = []
+    users = []
     for pid in filter(str.isdecimal, names_in("/proc")):
-        links = ["cwd", "root", "exe", *(f"fd/{each}" for each in names_in(f"/proc/{pid}/fd"))]
-        if any(f"{_target(f'/proc/{pid}/{each}')}/".startswith(f"{directory}/") for each in links):
-            found.append(f"{text_of(f'/proc/{pid}/comm').strip()} {pid}")
-        if len(found) == _MAX_USERS:
+        if _uses(pid, directory):
+            command = text_of(f"/proc/{pid}/comm").strip()
+            users.append(f"{command} {pid}")
+        if len(users) == _MAX_USERS:
             break
-    return found
+    return users
+
+
+def _uses(pid: str, directory: str) -> bool:
+    """Return whether a process has its working directory, its root, its program or an open file
+    in `directory`."""
+    open_files = [f"fd/{descriptor}" for descriptor in names_in(f"/proc/{pid}/fd")]
+    for link in ("cwd", "root", "exe", *open_files):
+        path = _target(f"/proc/{pid}/{link}")
+        if path == directory or path.startswith(f"{directory}/"):
+            return True
+    return False
 
 
 def with_descendants(pids: set[int]) -> set[int]:
-    found, new = set(pids), pids
-    while new:
-        tasks = [
-            f"/proc/{pid}/task/{each}" for pid in new for each in names_in(f"/proc/{pid}/task")
-        ]
-        new = {int(pid) for task in tasks for pid in text_of(f"{task}/children").split()} - found
-        found |= new
-    return found
+    """Return the PIDs, together with those of their children, grandchildren and so on."""
+    family = set(pids)
+    generation = pids
+    while generation:
+        children: set[int] = set()
+        for pid in generation:
+            for thread in names_in(f"/proc/{pid}/task"):  # Each thread lists its own children.
+                children.update(map(int, text_of(f"/proc/{pid}/task/{thread}/children").split()))
+        generation = children - family
+        family |= generation
+    return family
 
 
 def _status(pid: int) -> list[str]:
     """Return the fields of proc_pid_stat(5) from the state on, or none if the process is gone."""
+    # The state follows the program's name, which is in parentheses and can contain any character.
     return text_of(f"/proc/{pid}/stat").rpartition(") ")[2].split()
+
+
+def _oldest(pids: Iterable[int]) -> int | None:
+    """Return the process that started first among those that are alive, or None."""
+    births = [(_birth(pid), pid) for pid in pids]
+    alive = [(start_ticks, pid) for start_ticks, pid in births if start_ticks]
+    if not alive:
+        return None
+    _, oldest = min(alive)
+    return oldest
 
 
 def _birth(pid: int) -> int | None:
     """Return a process's start time in clock ticks since boot, or None if it has exited."""
     fields = _status(pid)
-    has_ended = not fields or (fields[0] in "ZX" and fields[17] == "1")  # no thread is left
-    return None if has_ended else int(fields[19])
+    if not fields:
+        return None
+    # The state is that of the main thread, which can be a zombie while other threads still run.
+    if fields[_STATE] in {"Z", "X"} and fields[_THREAD_COUNT] == "1":
+        return None
+    return int(fields[_START_TICKS])
 
 
 def _group(pid: int) -> str:
-    lines = text_of(f"/proc/{pid}/cgroup").splitlines()
-    return next((each.removeprefix("0::") for each in lines if each.startswith("0::")), "")
+    """Return a process's control group in the cgroup v2 hierarchy, or an empty string."""
+    for line in text_of(f"/proc/{pid}/cgroup").splitlines():
+        if line.startswith("0::"):
+            return line.removeprefix("0::")
+    return ""
 
 
 def _target(link: str) -> str:
+    """Return the target of a link, or an empty string if it cannot be read."""
     with suppress(OSError):
         return os.readlink(link)
     return ""

@@ -29,6 +29,7 @@ _FINDINGS = {
 
 def finding(node: str | None) -> tuple[str, str] | None:
     """Describe what is wrong with the unit of `node`, or of any node, and what to do about it.
+    Return None if no such unit has failed, is starting or is stopped.
 
     The second string is the unit's last log line if the unit has failed, and empty otherwise."""
     # --all includes stopped units, but only those that systemd has loaded. Others must be named.
@@ -38,19 +39,33 @@ def finding(node: str | None) -> tuple[str, str] | None:
         shown = _show("--all", properties, "raftd@*.service", *known)
     except Failure as failure:
         return f"{failure}; run `systemctl status 'raftd@*'`", ""
-    units: dict[str, str] = {}
-    # Enabled nodes come first. The host may also have the disabled example node.
-    for block in sorted(shown.split("\n\n"), key=lambda each: "UnitFileState=enabled" not in each):
-        found = dict(line.split("=", 1) for line in block.splitlines() if "=" in line)
-        unit = found.get("Id", "").removesuffix(".service")
-        if node is None or unit == f"raftd@{node}":
-            is_failing = found.get("SubState", "").startswith("auto-restart")
-            units.setdefault("failed" if is_failing else found.get("ActiveState", ""), unit)
+    unit_in_state = _first_unit_in_each_state(shown, node)
     for state, message in _FINDINGS.items():
-        if state in units:
-            unit = units[state]
-            return message.format(unit=unit), last_line(unit) if state == "failed" else ""
+        if state in unit_in_state:
+            unit = unit_in_state[state]
+            log_line = last_line(unit) if state == "failed" else ""
+            return message.format(unit=unit), log_line
     return None
+
+
+def _first_unit_in_each_state(shown: str, node: str | None) -> dict[str, str]:
+    """Parse the output of `systemctl show`, and map each state to one unit such as raftd@node1.
+    If `node` is given, consider only its unit."""
+    # Enabled nodes come first. The host may also have the disabled example node.
+    blocks = shown.split("\n\n")
+    enabled = [block for block in blocks if "UnitFileState=enabled" in block]
+    disabled = [block for block in blocks if block not in enabled]
+    unit_in_state: dict[str, str] = {}
+    for block in enabled + disabled:
+        properties = dict(line.split("=", 1) for line in block.splitlines() if "=" in line)
+        unit = properties.get("Id", "").removesuffix(".service")
+        if node is not None and unit != f"raftd@{node}":
+            continue
+        # systemd reports a unit that waits for its restart after a failure as activating.
+        awaits_restart = properties.get("SubState", "").startswith("auto-restart")
+        state = "failed" if awaits_restart else properties.get("ActiveState", "")
+        unit_in_state.setdefault(state, unit)
+    return unit_in_state
 
 
 def state(unit: str, name: str = "ActiveState") -> str:
@@ -68,12 +83,15 @@ def names(start: str) -> list[str]:
 def _configurations() -> list[str]:
     """Return the names of the node configuration files on this host."""
     try:
-        return [name for name in sorted(os.listdir(_DIRECTORY)) if name.endswith(".toml")]  # noqa: PTH208
+        files = os.listdir(_DIRECTORY)  # noqa: PTH208
     except OSError:
         return []
+    return sorted(file for file in files if file.endswith(".toml"))
 
 
 def last_line(unit: str) -> str:
+    """Return the last log line of a service, shortened and printable, or an empty string. `unit` is
+    the service's name without its suffix."""
     options = ("--quiet", "--no-pager", "--output=cat", "--lines=1")
     lines = _hint("journalctl", *options, f"_SYSTEMD_UNIT={unit}.service").split("\n")
     return cut(clean(lines[0]), _MAX_LENGTH, "...")
@@ -81,13 +99,14 @@ def last_line(unit: str) -> str:
 
 def last_errors(unit: str) -> list[str]:
     """Return the last log lines of a unit that has failed on this host. Needs journal access."""
-    run = ""
+    invocation_id = ""
     with suppress(Failure):
-        run = state(unit, "InvocationID") if state(unit) == "failed" else ""
-    if not run:
+        if state(unit) == "failed":
+            invocation_id = state(unit, "InvocationID")
+    if not invocation_id:
         return []
     options = ("--quiet", "--no-pager", "--output=cat", "--lines=3")
-    output = _hint("journalctl", *options, f"_SYSTEMD_INVOCATION_ID={run}")
+    output = _hint("journalctl", *options, f"_SYSTEMD_INVOCATION_ID={invocation_id}")
     return [cut(clean(line), _MAX_LENGTH, "...") for line in output.splitlines()]
 
 

@@ -3,6 +3,9 @@
 A storage helper is a service that checks, formats, grows, unlocks or activates the set's storage.
 It may write to a disk that another host has mounted, so it needs a guard. It is not a member: it
 has no lock, can differ between hosts, and may finish or be skipped.
+
+A set's *stack* consists of its mounts, and of the devices, services and targets that provide them.
+A unit *pulls* the units that it starts.
 """
 
 from __future__ import annotations
@@ -11,8 +14,14 @@ import math
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from raftd.ha.systemd.devices import find_devices, path_of
-from raftd.ha.systemd.storage_graph import FILE_SYSTEM_TOOLS, MAPPERS, StorageGraph, is_device
+from raftd.ha.systemd.devices import find_devices
+from raftd.ha.systemd.storage_graph import (
+    FILE_SYSTEM_TOOLS,
+    MAPPERS,
+    StorageGraph,
+    is_device,
+    path_of,
+)
 from raftd.ha.systemd.unit import Unit
 from raftd.ha.systemd.unit_set import Graph, SetUnit, needed_mounts
 
@@ -33,10 +42,12 @@ class Storage(NamedTuple):
 
     @property
     def helpers(self) -> list[SetUnit]:
+        """The guarded services, without the devices."""
         return [unit for unit in self.guarded if not is_device(unit.name)]
 
     @property
     def warnings(self) -> list[str]:
+        """A warning for each helper that has no guard because it is shared."""
         return [
             f"its storage helper {name} can run without the lock, because {user} also needs it:"
             " give each of them its own helper, or put both in one set"
@@ -56,19 +67,23 @@ def find_storage(
     if not members:
         return Storage()
     names = {member.name for member in members}
-    elected = names | {member.name for other in others.values() for member in other}
+    elected = names | _names_in_sets(others)
     graph = StorageGraph(units, elected)
     stack = _stack(graph, names)
-    devices = find_devices(graph, {member.name for member in members if member.starts}, stack)
+    started = {member.name for member in members if member.starts}
+    devices = find_devices(graph, started, stack)
     # A helper whose dependency was removed must still stop with the set.
     for unit in previous:
         is_running = not is_device(unit.name) and not units[unit.name].has_ended
         if is_running and graph.may_provide(unit.name):
             stack.add(unit.name)
+
+    # The helpers and the devices that they create get a guard, unless another unit needs them too.
     candidates = {name for name in stack - elected if _is_helper(graph, name)}
+    users: dict[str, str] = {}
     if candidates:
         candidates |= {name for name in devices.created & stack if not graph.starts_at_boot(name)}
-    users = _other_users(graph, stack, names, others) if candidates else {}
+        users = _other_users(graph, stack, names, others)
     own = sorted(candidates - users.keys())
     return Storage(
         guarded=[SetUnit(name, HELPER, group=units[name].group) for name in own],
@@ -83,9 +98,18 @@ def in_stop_order(helpers: Sequence[SetUnit], units: Mapping[str, Unit]) -> list
 
     def started_at(helper: SetUnit) -> float:
         unit = units[helper.name]
+        # A helper that is still starting counts as the newest, so it stops first.
         return unit.since_s if unit.has_completed_start else math.inf
 
     return sorted(helpers, key=started_at, reverse=True)
+
+
+def _names_in_sets(sets: Mapping[str, Sequence[SetUnit]]) -> set[str]:
+    """Return the names of the members of all these sets."""
+    names: set[str] = set()
+    for members in sets.values():
+        names.update(member.name for member in members)
+    return names
 
 
 def _stack(graph: StorageGraph, members: Collection[str]) -> set[str]:
@@ -95,24 +119,32 @@ def _stack(graph: StorageGraph, members: Collection[str]) -> set[str]:
     graph.prefetch(mounts)
     # A service can also use a raw device, or start a helper for its mount.
     pulled = graph.units.pulled(set(members) - mounts, ())
-    direct = {name for name in pulled if name.startswith(MAPPERS + FILE_SYSTEM_TOOLS)}
-    direct |= {name for name in pulled if is_device(name) and name.startswith("dev-")}
-    stack = graph.providers(mounts.union(filter(graph.may_provide, direct)))
-    services = {name for name in pulled if name.endswith(".service")}
-
-    def prepares_stack(service: str) -> bool:
-        later = [name for name in stack if graph.is_before(service, name)]
-        return any(not follows_mount(name) for name in later) and graph.may_provide(service)
+    known_helpers = {name for name in pulled if name.startswith(MAPPERS + FILE_SYSTEM_TOOLS)}
+    raw_devices = {name for name in pulled if is_device(name) and name.startswith("dev-")}
+    direct = {name for name in known_helpers | raw_devices if graph.may_provide(name)}
+    stack = graph.providers(mounts | direct)
 
     def follows_mount(name: str) -> bool:
         return name not in mounts and any(graph.is_before(mount, name) for mount in mounts)
 
-    while earlier := set(filter(prepares_stack, services - stack)):
+    def prepares_stack(service: str) -> bool:
+        later = [name for name in stack if graph.is_before(service, name)]
+        precedes_mounting = any(not follows_mount(name) for name in later)
+        return precedes_mounting and graph.may_provide(service)
+
+    # Any other service that the members start joins the stack if it is ordered before one of the
+    # stack's units. Units that run only after a mount, such as systemd-growfs@, do not count.
+    services = {name for name in pulled if name.endswith(".service")}
+    while True:
+        earlier = {service for service in services - stack if prepares_stack(service)}
+        if not earlier:
+            return stack
         stack |= graph.providers(earlier)
-    return stack
 
 
 def _is_helper(graph: StorageGraph, name: str) -> bool:
+    """Return whether a unit of the stack is a storage helper: a service that starts on demand, does
+    not work for the whole host, and either can start or is still running."""
     if not name.endswith(".service") or not graph.may_provide(name) or graph.serves_host(name):
         return False
     unit = graph.units[name]
@@ -126,11 +158,12 @@ def _other_users(
     others: Mapping[str, Sequence[SetUnit]],
 ) -> dict[str, str]:
     """Map the units that are needed outside the set to one unit that needs them."""
+    # An outside user needs all of its providers, and another set needs its whole stack.
     users: dict[str, str] = {}
     for user in _outside_users(graph, stack, members):
         users |= dict.fromkeys(graph.providers([user]), user)
     # systemd forgets the units of a stopped set, so a helper's RequiredBy= would not list them.
-    graph.prefetch(member.name for other in others.values() for member in other)
+    graph.prefetch(_names_in_sets(others))
     for root, other in others.items():
         names = {member.name for member in other}
         needed = _stack(graph, names) | graph.units.pulled(names, ())
@@ -141,10 +174,15 @@ def _other_users(
 def _outside_users(graph: StorageGraph, stack: set[str], members: set[str]) -> list[str]:
     """Return the units that use a part of the stack, and do not stop with the set."""
     units = graph.units
-    providers = [name for name in stack - members if not graph.serves_host(name)]
-    users = {user for name in providers for user in units[name].pulled_by}
+    users: set[str] = set()
+    for name in stack - members:
+        if not graph.serves_host(name):
+            users.update(units[name].pulled_by)
     units.load(users)
-    users |= {user for name in filter(is_device, users) for user in units[name].pulled_by}
+    # A unit can also use a provider through the device that the provider creates.
+    devices = [name for name in users if is_device(name)]
+    for device in devices:
+        users.update(units[device].pulled_by)
     users -= stack | units.pulled(members, ())
     units.load(users)
 
@@ -152,8 +190,11 @@ def _outside_users(graph: StorageGraph, stack: set[str], members: set[str]) -> l
         unit = units[name]
         if is_device(name) or name.startswith(FILE_SYSTEM_TOOLS):
             return False
-        # A mount without a file is typically a container's view of the set's own file system.
-        return unit.is_active and bool(unit.path) and members.isdisjoint(unit.requires)
+        if not unit.path:  # This is typically a container's mount of the set's own file system.
+            return False
+        stops_with_set = not members.isdisjoint(unit.requires)
+        return unit.is_active and not stops_with_set
 
     outside_mounts = {name for name in stack - members if name.endswith(".mount")}
-    return sorted(outside_mounts.union(filter(keeps_running, users)))
+    running_users = {name for name in users if keeps_running(name)}
+    return sorted(outside_mounts | running_users)

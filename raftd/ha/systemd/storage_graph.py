@@ -30,7 +30,8 @@ _HOST_SERVICES = (
 _BLOCKDEV = "blockdev@"
 _NETWORK = ("network.target", "network-pre.target", "network-online.target")
 _UNRELATED = ("raftd-", "raftd@", "raftd.", "dev-drbd", _BLOCKDEV, *_NETWORK)
-"""The replica daemon manages and reports the devices of replicated disks."""
+"""The search ignores these units. They include the devices of replicated disks, which the replica
+daemon manages and reports."""
 _PACKAGED = ("/lib/", "/usr/lib/")
 
 
@@ -49,22 +50,31 @@ def is_device(name: str) -> bool:
     return name.endswith(".device")
 
 
+def path_of(device: str) -> str:
+    """Return the path of a device unit, such as /dev/sdb for dev-sdb.device."""
+    return f"/{unescaped(device)}"
+
+
 class StorageGraph:
-    """`elected` has the members of all sets on this host."""
+    """Answers questions about the units in `graph` that could provide storage. `elected` has the
+    members of all sets on this host."""
 
     def __init__(self, graph: Graph, elected: Collection[str]) -> None:
         self.units = graph
         self._elected = elected
 
     def prefetch(self, names: Iterable[str]) -> None:
-        """Load the units below `names` level by level, because each query costs a process."""
+        """Load `names`, and the services, mounts and devices that they start, into the graph."""
+        # Each query costs a process, so all units of one level are loaded together.
         level = set(names)
-        seen = {"-.mount"}
+        seen = {"-.mount"}  # The search does not enter the root file system.
         while level:
             self.units.load(level)
             seen |= level
-            pulled = {other for name in level for other in self.units[name].pulls} - seen
-            related = {name for name in pulled if not name.startswith(_UNRELATED)}
+            pulled: set[str] = set()
+            for name in level:
+                pulled.update(self.units[name].pulls)
+            related = {name for name in pulled - seen if not name.startswith(_UNRELATED)}
             level = {name for name in related if name.endswith((".service", ".mount", ".device"))}
 
     def providers(self, names: Iterable[str]) -> set[str]:
@@ -73,6 +83,7 @@ class StorageGraph:
         return reachable(names, self._direct_providers)
 
     def _direct_providers(self, name: str) -> list[str]:
+        """Return the units that `name` starts directly and that may provide its storage."""
         if name.startswith(_UNRELATED) or self.serves_host(name):
             return []
         unit = self.units[name]
@@ -81,14 +92,17 @@ class StorageGraph:
         self.units.load(providers)
         if is_device(name):
             providers = [other for other in providers if not self._is_udev_hook(unit, other)]
-        if name.endswith(".mount"):  # A member with WantedBy= on its mount only uses the storage.
+        if name.endswith(".mount"):
+            # A mount also starts a member that has WantedBy= on it. If that member starts after the
+            # mount, it uses the storage instead of providing it.
             members = [other for other in providers if other in self._elected]
             users = [member for member in members if self.is_before(name, member)]
             providers = [other for other in providers if other not in users]
         return providers
 
     def may_provide(self, name: str) -> bool:
-        """Return whether the unit is a device, or a service or target that the boot omits."""
+        """Return whether the unit could provide storage on demand. Unless it is in `_UNRELATED`, a
+        device can, and so can a service or target that is in a set or does not start at boot."""
         if name.startswith(_UNRELATED):
             return False
         if is_device(name):
@@ -98,12 +112,14 @@ class StorageGraph:
         return name in self._elected or not self.starts_at_boot(name)
 
     def _is_udev_hook(self, device: Unit, name: str) -> bool:
-        """Return whether a package starts the unit when the device appears, as mdadm does."""
+        """Return whether a package starts the unit `name` when the device appears, as mdadm does.
+        Such a unit reacts to the device instead of providing it."""
         if name in device.requires or name.startswith(MAPPERS + FILE_SYSTEM_TOOLS):
             return False
         return self.units[name].path.startswith(_PACKAGED)
 
     def starts_at_boot(self, name: str) -> bool:
+        """Return whether the unit starts at boot, other than through a member of a set."""
         return self.units.starts_at_boot(name, self._elected)
 
     def serves_host(self, name: str) -> bool:
@@ -111,17 +127,22 @@ class StorageGraph:
         if name in self._elected:
             return False
         unit = self.units[name]
-        if name.startswith(_HOST_SERVICES) or any(user in _NETWORK for user in unit.pulled_by):
+        sets_up_network = any(user in _NETWORK for user in unit.pulled_by)
+        if name.startswith(_HOST_SERVICES) or sets_up_network:
             return True
+        # A package's daemon, such as lvmlockd, is not specific to a volume unless it has instances.
         is_daemon = name.endswith(".service") and not unit.is_oneshot
-        return is_daemon and "@" not in name and unit.path.startswith(_PACKAGED)
+        is_instance = "@" in name
+        return is_daemon and not is_instance and unit.path.startswith(_PACKAGED)
 
     def requirements(self, name: str) -> set[str]:
+        """Return the units without which `name` cannot start, as they are while it is stopped."""
         unit = self.units[name]
         return _as_configured(unit, unit.requires)
 
     def is_before(self, first: str, second: str) -> bool:
-        """systemd forgets idle units, so only the unit that declares an ordering may show it."""
+        """Return whether systemd orders `first` directly before `second`."""
+        # systemd forgets idle units, so only the unit that declares an ordering may show it.
         return second in self.units[first].before or first in self.units[second].after
 
 
@@ -131,10 +152,15 @@ def _as_configured(unit: Unit, dependencies: Iterable[str]) -> set[str]:
     An active mount depends on the kernel's name for its device, which can have other dependencies
     than the name in fstab. That name survives in the mount's After=blockdev@DEVICE.target."""
     names = set(dependencies)
-    mounted = {name for name in names if is_device(name) and f"/{unescaped(name)}" == unit.what}
-    if not (mounted and unit.is_active):
+    kernel_devices = {name for name in names if is_device(name) and path_of(name) == unit.what}
+    if not kernel_devices or not unit.is_active:
         return names
-    targets = [name for name in unit.after if name.startswith(_BLOCKDEV)]
-    devices = {name.removeprefix(_BLOCKDEV).removesuffix(".target") + ".device" for name in targets}
-    configured = devices - mounted
-    return (names - mounted) | configured if configured else names
+    configured_devices = set()
+    for target in unit.after:
+        if target.startswith(_BLOCKDEV):
+            device = target.removeprefix(_BLOCKDEV).removesuffix(".target")
+            configured_devices.add(f"{device}.device")
+    configured_devices -= kernel_devices
+    if not configured_devices:
+        return names
+    return (names - kernel_devices) | configured_devices

@@ -34,11 +34,13 @@ class Unit(NamedTuple):
     state: str = ""
     """ActiveState, but always "activating" while the unit has a job. Empty if it is unknown."""
     result: str = ""
+    """How the last run ended, such as "success" or "exit-code"."""
     since: str = ""
     """When the unit last became active, as systemd formats it."""
     id: str = ""
     """The unit's real name, which differs from the requested name for an alias."""
     load: str = ""
+    """LoadState, such as "loaded", "not-found" or "masked"."""
     is_enabled: bool = False
     path: str = ""
     """The unit file."""
@@ -55,10 +57,14 @@ class Unit(NamedTuple):
     pulls: tuple[str, ...] = ()
     """The units that start when this one starts."""
     pulled_by: tuple[str, ...] = ()
+    """The units that start this one."""
     binds_to: tuple[str, ...] = ()
     part_of: tuple[str, ...] = ()
+    """The units whose stop also stops this one."""
     parts: tuple[str, ...] = ()
+    """The units that stop when this one stops."""
     triggers: tuple[str, ...] = ()
+    """The units that this socket, timer, path or automount activates."""
     triggered_by: tuple[str, ...] = ()
     requires: tuple[str, ...] = ()
     """The units without which this one cannot start."""
@@ -94,18 +100,23 @@ class Unit(NamedTuple):
         """Whether the unit is active, or is stopping after it has been active."""
         state = self.state_with_job or self.state
         if state == "deactivating":
+            # A unit that is stopped during its start was last active before that start began.
             return self.since_s >= self.began_s
         return self._replace(state=state).is_active
 
     def how_stopped(self, *, was_active: bool) -> str:
+        """Describe why the unit is not running, in words that follow its name."""
         if self.result not in {"", "success"}:
             return f"has failed ({self.result})"
-        return "has ended" if was_active else "could not start"  # perhaps because of another unit
+        if was_active:
+            return "has ended"
+        return "could not start"  # The unit has no result if one of its dependencies has failed.
 
 
 def elected_name(name: str) -> str:
     """Return the full name of a service or target that can be elected. Raises Failure."""
-    if not name or name[0] == "-" or not all(c.isalnum() or c in ":-_.@\\" for c in name):
+    has_valid_characters = all(char.isalnum() or char in ":-_.@\\" for char in name)
+    if not name or name.startswith("-") or not has_valid_characters:
         raise Failure(f"{name!r} is not a valid unit name", ExitCode.USAGE)
     return name if name.endswith(".target") else full_name(name)
 
@@ -142,10 +153,15 @@ def elected_by(agent: str) -> str:
 
 
 def unescaped(name: str) -> str:
-    """Return the path that a mount's or an instance's name encodes, without a leading slash."""
-    escaped = name.rpartition(".")[0].replace("-", "/").encode()
-    text, _ = codecs.unicode_escape_decode(escaped, "replace")  # `decode` would import the codec
-    return text.encode("latin-1", "replace").decode(errors="replace")
+    """Return the path that a mount's or an instance's name encodes, without a leading slash.
+    For example, srv-shop.mount yields srv/shop."""
+    # In a unit's name, a dash stands for a slash, and \xNN for one byte of UTF-8.
+    stem = name.rpartition(".")[0]
+    escaped = stem.replace("-", "/").encode()
+    # This yields one character for each byte. `bytes.decode` would import the codec.
+    characters, _ = codecs.unicode_escape_decode(escaped, "replace")
+    path_bytes = characters.encode("latin-1", "replace")
+    return path_bytes.decode(errors="replace")
 
 
 def address_of(unit: str) -> str:
@@ -177,28 +193,40 @@ def read(text: str) -> list[Unit]:
 
 
 def _unit(block: str) -> Unit:
-    lines = (line.partition("=") for line in block.splitlines())
-    found = dict.fromkeys(_NAMES, "") | {name: value for name, _, value in lines}
+    """Parse the NAME=VALUE lines of one unit. A missing property counts as empty."""
+    values = dict.fromkeys(_NAMES, "")
+    for line in block.splitlines():
+        name, _, value = line.partition("=")
+        values[name] = value
 
     def names(*properties: str) -> tuple[str, ...]:
+        words = []
+        for name in properties:
+            words += values[name].split()
         # systemctl quotes a name with a backslash. No name has a space or a quotation mark.
-        words = " ".join(found[each] for each in properties).split()
-        return tuple(sorted({word.strip('"').replace("\\\\", "\\") for word in words}))
+        unquoted = {word.strip('"').replace("\\\\", "\\") for word in words}
+        return tuple(sorted(unquoted))
 
-    is_unmet = found["ConditionResult"] == "no" and found["ConditionTimestamp"] not in {"", "n/a"}
+    # A unit with a job may be in the middle of a restart, so it must not look stopped.
+    has_job = bool(values["Job"])
+    is_oneshot = values["Type"] == "oneshot"
+    remains = values["RemainAfterExit"] == "yes"
+    # ConditionResult is also "no" for a unit whose conditions have never been tested.
+    was_tested = values["ConditionTimestamp"] not in {"", "n/a"}
+    is_unmet = was_tested and values["ConditionResult"] == "no"
     return Unit(
-        state="activating" if found["Job"] else found["ActiveState"],  # somebody restarts it
-        result=found["Result"],
-        since=found["ActiveEnterTimestamp"],
-        id=found["Id"],
-        load=found["LoadState"],
-        is_enabled=found["UnitFileState"] in {"enabled", "enabled-runtime"},
-        path=found["FragmentPath"],
-        group=found["ControlGroup"] or _group(found["Slice"], found["Id"]),
-        may_exit=found["Type"] == "oneshot" and found["RemainAfterExit"] != "yes",
-        remains=found["RemainAfterExit"] == "yes",
-        forks=found["Type"] == "forking",
-        was_skipped=is_unmet or found["Result"] == "exec-condition",
+        state="activating" if has_job else values["ActiveState"],
+        result=values["Result"],
+        since=values["ActiveEnterTimestamp"],
+        id=values["Id"],
+        load=values["LoadState"],
+        is_enabled=values["UnitFileState"] in {"enabled", "enabled-runtime"},
+        path=values["FragmentPath"],
+        group=values["ControlGroup"] or _group(values["Slice"], values["Id"]),
+        may_exit=is_oneshot and not remains,
+        remains=remains,
+        forks=values["Type"] == "forking",
+        was_skipped=is_unmet or values["Result"] == "exec-condition",
         pulls=names(*_PULLS),
         pulled_by=names(*_PULLED_BY),
         binds_to=names("BindsTo"),
@@ -208,16 +236,20 @@ def _unit(block: str) -> Unit:
         triggered_by=names("TriggeredBy"),
         requires=names("Requires", "BindsTo"),
         before=names("Before"),
-        pids=tuple(int(each) for each in names("MainPID", "ControlPID") if each != "0"),
-        state_with_job=found["ActiveState"] if found["Job"] else "",
-        since_s=int(found["ActiveEnterTimestampMonotonic"] or 0) / 1e6,
-        is_oneshot=found["Type"] == "oneshot",
+        pids=tuple(int(pid) for pid in names("MainPID", "ControlPID") if pid != "0"),
+        state_with_job=values["ActiveState"] if has_job else "",
+        since_s=_seconds(values["ActiveEnterTimestampMonotonic"]),
+        is_oneshot=is_oneshot,
         drop_ins=names("DropInPaths"),
         after=names("After"),
-        is_early=found["DefaultDependencies"] == "no",
-        what=found["What"],
-        began_s=int(found["InactiveExitTimestampMonotonic"] or 0) / 1e6,
+        is_early=values["DefaultDependencies"] == "no",
+        what=values["What"],
+        began_s=_seconds(values["InactiveExitTimestampMonotonic"]),
     )
+
+
+def _seconds(microseconds: str) -> float:
+    return int(microseconds or 0) / 1e6
 
 
 def _group(slice_name: str, name: str) -> str:
@@ -228,15 +260,17 @@ def _group(slice_name: str, name: str) -> str:
     if not slice_name:
         return ""
     words = [word for word in slice_name.removesuffix(".slice").split("-") if word]
-    slices = [f"/{'-'.join(words[: count + 1])}.slice" for count in range(len(words))]
-    return f"{''.join(slices)}/{name}"
+    path = ""
+    for depth in range(1, len(words) + 1):
+        path += f"/{'-'.join(words[:depth])}.slice"
+    return f"{path}/{name}"
 
 
 def query(names: Sequence[str]) -> list[Unit]:
     """Query systemd about units, and block until it responds. Raises Failure.
 
     The agent has deadlines, so it uses `Systemctl.show` instead."""
-    found = read(programs.run("systemctl", *show(*names)))
-    if len(found) != len(names) or not found[-1].state:
+    units = read(programs.run("systemctl", *show(*names)))
+    if len(units) != len(names) or not units[-1].state:
         raise Failure("systemd does not respond")
-    return found
+    return units

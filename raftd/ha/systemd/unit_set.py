@@ -9,7 +9,7 @@
                The mount of a replicated disk always belongs to the set, with its raftd-disk@
 
 Other dependencies are not in the set. They may run on every host, except for the storage helpers
-that storage.py finds.
+that storage.py finds. A unit *pulls* the units that it starts, as with Wants= or Requires=.
 """
 
 from __future__ import annotations
@@ -25,12 +25,10 @@ ALIAS = "Alias="
 NEEDS_A_PATH = "RequiresMountsFor="
 """The hint with this key lists the units that may need a mount."""
 _BOOT = {
-    f"{name}.target"
-    for name in (
-        *("sysinit", "basic", "multi-user", "graphical"),
-        *("local-fs", "remote-fs", "sockets", "timers", "paths"),
-    )
+    *("sysinit.target", "basic.target", "multi-user.target", "graphical.target"),
+    *("local-fs.target", "remote-fs.target", "sockets.target", "timers.target", "paths.target"),
 }
+"""The targets that systemd starts at boot."""
 _NEVER = (AGENT, "raftd@", "raftd.target", "-.mount", "-.slice", "system.slice", "system-raftd")
 """A set must not include raftd's own units, nor a slice that contains them."""
 _KERNEL_MOUNTS = ("proc-", "sys-", "dev-")
@@ -63,6 +61,7 @@ class Graph:
         self.units: dict[str, Unit] = {}
 
     def load(self, names: Iterable[str]) -> None:
+        """Add the units that are not yet in `units`, with one query for all of them."""
         if missing := sorted(set(names) - set(self.units)):
             self.units.update(zip(missing, self._ask(missing), strict=True))
 
@@ -71,37 +70,51 @@ class Graph:
         return self.units[name]
 
     def real_name(self, name: str) -> str:
-        """Resolve an alias. systemd forgets the Alias= of disabled units, such as elected ones."""
+        """Return the unit of which `name` is an alias, or else `name`."""
         unit = self[name]
-        is_unknown = unit.load == "not-found" and unit.has_ended
-        return min(self.hints.get(f"{ALIAS}{name}", ()), default=name) if is_unknown else unit.id
+        if unit.load == "not-found" and unit.has_ended:
+            # systemd forgets the Alias= of disabled units, such as elected ones.
+            units_with_alias = self.hints.get(f"{ALIAS}{name}", ())
+            return min(units_with_alias, default=name)
+        return unit.id
 
     def starts_at_boot(
         self, name: str, without: Collection[str] = (), *, counts_triggers: bool = True
     ) -> bool:
         """Return whether the unit starts at boot, other than through the units in `without`.
         With `counts_triggers`, an enabled timer, socket or path that starts it later counts too."""
-        seen, found = {name, *without}, {name}
-        while found and not found & _BOOT:
-            self.load(found)
-            units = [self[each] for each in found]
-            triggers = {trigger for unit in units for trigger in unit.triggered_by}
-            if not counts_triggers:
-                triggers = {trigger for trigger in triggers if not trigger.endswith(TRIGGERS)}
-            found = triggers.union(*(unit.pulled_by for unit in units)) - seen
-            seen |= found
-        return bool(found)
+        # Follow the dependencies backward, one level at a time, in search of a boot target.
+        seen = {name, *without}
+        level = {name}
+        while level:
+            if level & _BOOT:
+                return True
+            self.load(level)
+            starters: set[str] = set()
+            for started in level:
+                unit = self[started]
+                starters.update(unit.pulled_by)
+                for trigger in unit.triggered_by:
+                    # An automount is not among TRIGGERS, so it always counts.
+                    if counts_triggers or not trigger.endswith(TRIGGERS):
+                        starters.add(trigger)
+            level = starters - seen
+            seen |= level
+        return False
 
     def pulled(self, names: Iterable[str], through: Collection[str]) -> set[str]:
         """Return `names` and the units that they start directly, through services, or through the
         units in `through`."""
         seen = set(names)
-        found = set(seen)
-        while found:
-            self.load(found)
-            new = {each for name in found for each in self[name].pulls} - seen
+        level = set(seen)
+        while level:
+            self.load(level)
+            started: set[str] = set()
+            for name in level:
+                started.update(self[name].pulls)
+            new = started - seen
             seen |= new
-            found = {each for each in new if each.endswith(".service") or each in through}
+            level = {name for name in new if name.endswith(".service") or name in through}
         return seen
 
 
@@ -113,55 +126,71 @@ def discover(
     `others` are the units in this host's other sets. A set that `fences` keeps its mounts even
     while another unit uses them, and stops that unit with them."""
     roles = {root: "elected"}
-    while found := _neighbours(graph, roles, others):
-        roles |= found
-    roles |= dict.fromkeys(_mounts(graph, roles, others, fences=fences), "mount")
+    while new_members := _joining_units(graph, roles, others):
+        roles.update(new_members)
+    for mount in _own_mounts(graph, roles, others, fences=fences):
+        roles[mount] = "mount"
     # The guard skips an enabled part at boot, so it must start with the set.
     enabled = [name for name in roles if roles[name] == "part" and _is_enabled(graph[name])]
     enabled += side_triggers(graph, roles)
-    started = graph.pulled([root, *enabled], roles)
+    started = graph.pulled([root, *enabled], through=roles)
     return [SetUnit(name, role, name in started, graph[name].group) for name, role in roles.items()]
 
 
 def side_triggers(graph: Graph, members: Collection[str]) -> list[str]:
     """Return the enabled triggers that start nothing that the elected unit (the first member)
     starts. An example is the timer of a backup that is part of a database's set."""
-    core = graph.pulled([next(iter(members))], members).intersection(members)
+    root = next(iter(members))
+    started_by_root = graph.pulled([root], through=members).intersection(members)
     enabled = [name for name in members if name.endswith(TRIGGERS) and _is_enabled(graph[name])]
-    return [name for name in enabled if core.isdisjoint(graph[name].triggers)]
+    return [name for name in enabled if started_by_root.isdisjoint(graph[name].triggers)]
 
 
 def _is_enabled(unit: Unit) -> bool:
+    """Return whether a boot target starts the unit directly."""
     return not _BOOT.isdisjoint(unit.pulled_by)
 
 
-def _neighbours(graph: Graph, roles: Mapping[str, str], others: Collection[str]) -> dict[str, str]:
-    """Return the units that join the set because of the members in `roles`, with their roles."""
+def _joining_units(
+    graph: Graph, roles: Mapping[str, str], others: Collection[str]
+) -> dict[str, str]:
+    """Return the units other than mounts that join the set because of the members in `roles`, with
+    their roles. `others` are the units in this host's other sets."""
     pulled = graph.pulled(roles, ())
-    near = {each for each in pulled if each.endswith((".service", *TRIGGERS))}
-    for name in roles:
-        unit = graph[name]
-        near.update(unit.parts, unit.triggers, unit.triggered_by, graph.hints.get(name, ()))
-    graph.load(each for each in near if "@." not in each)  # a template cannot be queried
+    related = {name for name in pulled if name.endswith((".service", *TRIGGERS))}
     # systemd forgets an idle trigger between two queries, and its service's TriggeredBy= with it.
-    triggered = {each for name in roles for each in graph[name].triggers}
-    found = {}
+    # The Triggers= of the members are therefore collected too.
+    triggered: set[str] = set()
+    for member in roles:
+        unit = graph[member]
+        related.update(unit.parts, unit.triggers, unit.triggered_by, graph.hints.get(member, ()))
+        triggered.update(unit.triggers)
+    graph.load(name for name in related if "@." not in name)  # A template cannot be queried.
+
+    joining = {}
     for name in sorted(graph.units.keys() - roles.keys()):
         unit = graph[name]
-        if unit.id != name or name.startswith(_NEVER) or _is_storage(name):
+        is_alias = unit.id != name
+        if is_alias or name.startswith(_NEVER) or _is_storage(name):
+            continue
+        if unit.load != "loaded" and unit.has_ended:  # It neither runs nor can be started.
             continue
         is_pulled = name in pulled
-        is_there = unit.load == "loaded" or not unit.has_ended
-        is_free = is_pulled or name not in others
-        role = _role(unit, roles.keys(), is_pulled=is_pulled)
-        if is_there and is_free and (role or name in triggered):
-            found[name] = role or "triggered"
-    return found
+        if name in others and not is_pulled:  # It belongs to the other set alone.
+            continue
+        if role := _role(unit, roles.keys(), is_pulled=is_pulled):
+            joining[name] = role
+        elif name in triggered:
+            joining[name] = "triggered"
+    return joining
 
 
 def _role(unit: Unit, members: Collection[str], *, is_pulled: bool) -> str | None:
+    """Return the unit's role in the set, or None if it has none. `is_pulled` means that a member
+    starts the unit."""
+
     def any_member(names: Iterable[str]) -> bool:
-        return any(each in members for each in names)
+        return any(name in members for name in names)
 
     if is_pulled and unit.id.startswith(ADDRESS):
         return "address"
@@ -170,44 +199,55 @@ def _role(unit: Unit, members: Collection[str], *, is_pulled: bool) -> str | Non
     if is_pulled and any_member(unit.part_of + unit.binds_to):
         return "part"
     # A unit that the set does not start stays outside if it is also part of something else.
-    if unit.part_of and all(each in members for each in unit.part_of):
+    if unit.part_of and all(name in members for name in unit.part_of):
         return "part"
     return "triggered" if any_member(unit.triggered_by) else None
 
 
 def _is_storage(name: str) -> bool:
+    """Return whether the unit is a mount, an automount or a raftd-disk@ service."""
     return name.endswith(_MOUNTS) or name.startswith(DISK)
 
 
 def is_replicated(unit: Unit) -> bool:
-    """Return whether the unit must stop here before another host can use its disk."""
-    return any(each.startswith(DISK) for each in (unit.id, *unit.requires))
+    """Return whether the unit is a raftd-disk@ service or requires one, as the mount of a
+    replicated disk does. Such a unit must stop here before another host can use the disk."""
+    return any(name.startswith(DISK) for name in (unit.id, *unit.requires))
 
 
 def disks_in(members: Iterable[SetUnit]) -> dict[str, str]:
     """Return the names of a set's replicated disks, and when each is mounted."""
-    return {d: AT_START if m.starts else ON_DEMAND for m in members if (d := disk_of(m.name))}
+    disks = {}
+    for member in members:
+        if disk := disk_of(member.name):
+            disks[disk] = AT_START if member.starts else ON_DEMAND
+    return disks
 
 
 def needed_mounts(graph: Graph, members: Collection[str]) -> set[str]:
-    """Return the mounts that the members need. Those that the host mounts at boot are omitted,
-    unless they are on a replicated disk."""
+    """Return the mounts, automounts and raftd-disk@ services that the members need. Those that the
+    host mounts at boot are omitted, unless they are on a replicated disk."""
     mounts: set[str] = set()
-    found = set(members)
-    while found:  # a mount needs the one above it
-        units = [graph[name] for name in found]
-        near = {each for unit in units for each in unit.pulls + unit.parts + unit.triggered_by}
-        near = {each for each in near - mounts if _is_storage(each)}
-        near = {each for each in near if not each.startswith(_NEVER + _KERNEL_MOUNTS)}
-        graph.load(near)
-        # Without a file, systemd could not mount it again.
-        found = {each for each in near if graph[each].path and graph[each].load == "loaded"}
-        found = {name for name in found if not _belongs_to_host(graph, name, members)}
-        mounts |= found
+    level = set(members)
+    while level:  # A mount can need further mounts, such as that of its parent directory.
+        related: set[str] = set()
+        for name in level:
+            unit = graph[name]
+            related.update(unit.pulls, unit.parts, unit.triggered_by)
+        candidates = {name for name in related - mounts if _is_storage(name)}
+        candidates = {name for name in candidates if not name.startswith(_NEVER + _KERNEL_MOUNTS)}
+        graph.load(candidates)
+        # Without a unit file, systemd could not mount the file system again.
+        startable = {
+            name for name in candidates if graph[name].path and graph[name].load == "loaded"
+        }
+        level = {name for name in startable if not _belongs_to_host(graph, name, members)}
+        mounts |= level
     return mounts
 
 
 def _belongs_to_host(graph: Graph, mount: str, members: Collection[str]) -> bool:
+    """Return whether the host needs a mount from boot on, whether or not it runs the `members`."""
     unit = graph[mount]
     if is_replicated(unit):
         return False
@@ -216,29 +256,40 @@ def _belongs_to_host(graph: Graph, mount: str, members: Collection[str]) -> bool
     return graph.starts_at_boot(mount, members, counts_triggers=not is_on_disk)
 
 
-def _mounts(
+def _own_mounts(
     graph: Graph, members: Collection[str], others: Collection[str], *, fences: bool
 ) -> list[str]:
+    """Return the needed mounts that belong to the set, because no unit outside it shares them.
+    `discover` describes `others` and `fences`."""
     mounts = needed_mounts(graph, members)
 
     def is_shared(name: str) -> bool:
-        if is_replicated(graph[name]):
+        mount = graph[name]
+        if is_replicated(mount):
             return False
-        users = {*graph[name].pulled_by, *graph[name].triggers} - mounts - set(members)
-        if not users.isdisjoint(others):
+        outside_users = {*mount.pulled_by, *mount.triggers} - mounts - set(members)
+        if not outside_users.isdisjoint(others):
             return True
-        running = set() if fences else {user for user in users if not graph[user].has_ended}
-        return bool(running) and not running <= started_by_mounts()
+        if fences:  # A fenced set stops the running users together with the mount.
+            return False
+        running_users = {user for user in outside_users if not graph[user].has_ended}
+        if not running_users:
+            return False
+        # Some storage helpers, such as systemd-growfs@, require their mount. They do not count.
+        return not running_users.issubset(_started_by_mounts(graph, mounts))
 
-    def started_by_mounts() -> set[str]:
-        """Return the storage helpers. Some, such as systemd-growfs@, require their mount."""
-        pulled = graph.pulled(mounts, ())
-        devices = {name for name in pulled if name.endswith(".device")}
-        return {name for name in graph.pulled(mounts, devices) if name.endswith(".service")}
-
-    while shared := set(filter(is_shared, mounts)):
+    # A mount that leaves the set becomes an outside user of the mounts that it needs.
+    while True:
+        shared = {name for name in mounts if is_shared(name)}
+        if not shared:
+            return sorted(mounts)
         mounts -= shared
-    return sorted(mounts)
+
+
+def _started_by_mounts(graph: Graph, mounts: Collection[str]) -> set[str]:
+    """Return the services that the mounts start, directly or through services and devices."""
+    devices = {name for name in graph.pulled(mounts, ()) if name.endswith(".device")}
+    return {name for name in graph.pulled(mounts, through=devices) if name.endswith(".service")}
 
 
 def mount_users(graph: Graph, members: Sequence[SetUnit]) -> dict[str, str]:
@@ -248,39 +299,52 @@ def mount_users(graph: Graph, members: Sequence[SetUnit]) -> dict[str, str]:
     For systemd, a mount that the guard has skipped satisfies the requirement, so these units would
     run on the empty directory. "Assert" makes the unit's start fail. "Condition" skips the unit,
     and is used if its failure would also make a member fail."""
-    mounts = {each.name for each in members if each.role == "mount"}
+    mounts = {member.name for member in members if member.role == "mount"}
     if not mounts:
         return {}
-    near = {each for mount in mounts for each in graph[mount].pulled_by}
-    near.update(graph.hints.get(NEEDS_A_PATH, ()))
-    near -= {each.name for each in members}
-    asked = {name: name.replace("@.", f"@{_ANY}.") for name in near if f"@{_ANY}." not in name}
-    graph.load(asked.values())
-    users = sorted(name for name in asked if not mounts.isdisjoint(graph[asked[name]].requires))
-    names = [each.name for each in members]
-    pulled = graph.pulled(names, ()) if users else set()
-    pulled |= {f"{each.partition('@')[0]}@.service" for each in pulled if "@" in each}
-    return {name: "Condition" if name in pulled else "Assert" for name in users}
+    member_names = [member.name for member in members]
+    candidates = set(graph.hints.get(NEEDS_A_PATH, ()))
+    for mount in mounts:
+        candidates.update(graph[mount].pulled_by)
+    queried_as = {}
+    for name in candidates.difference(member_names):
+        if f"@{_ANY}." not in name:  # Such an instance exists only because of an earlier query.
+            queried_as[name] = name.replace("@.", f"@{_ANY}.")
+    graph.load(queried_as.values())
+    users = [name for name in queried_as if mounts.intersection(graph[queried_as[name]].requires)]
+    if not users:
+        return {}
+
+    started = graph.pulled(member_names, ())
+    templates = {f"{name.partition('@')[0]}@.service" for name in started if "@" in name}
+    needed_by_set = started | templates
+    return {name: "Condition" if name in needed_by_set else "Assert" for name in sorted(users)}
 
 
 def external_slices(members: Sequence[SetUnit]) -> list[SetUnit]:
     """Return the slices in which no member runs, so that they are only for foreign processes.
     The generator gives the same slices a guard that keeps containers from starting in them."""
-    slices = [each for each in members if each.name.endswith(".slice")]
-    others = [each for each in members if each not in slices]
-    return [each for each in slices if not inside(each, others)]
+    slices = [member for member in members if member.name.endswith(".slice")]
+    others = [member for member in members if member not in slices]
+    return [outer for outer in slices if not inside(outer, others)]
 
 
 def inside(outer: SetUnit, members: Iterable[SetUnit]) -> list[SetUnit]:
     """Return the members that run in the slice `outer`."""
-    prefix = f"{outer.group}/".replace("/_", "/")  # see `Unit.group`
-    return [m for m in members if outer.group and m.group.replace("/_", "/").startswith(prefix)]
+    if not outer.group:
+        return []
+    # systemd escapes some names in a control group's path with a leading underscore. The path of a
+    # stopped unit lacks these underscores, so the comparison ignores them.
+    prefix = f"{outer.group}/".replace("/_", "/")
+    return [member for member in members if member.group.replace("/_", "/").startswith(prefix)]
 
 
 def comparable(graph: Graph, members: Sequence[SetUnit]) -> list[str]:
     """Return the units that start with the set, named identically on all hosts that have the same
     configuration."""
-    names = [each.name for each in members if each.starts and each.role != "mount"]
+    # Whether a mount is a member depends on the other units that run on the host, so the result has
+    # all needed mounts instead. Hosts may also use different interfaces for one address.
+    names = [member.name for member in members if member.starts and member.role != "mount"]
     return sorted({_short_name(name) for name in names} | needed_mounts(graph, names))
 
 
@@ -290,27 +354,36 @@ def lock_names(name: str) -> set[str]:
     An address also has the lock of its bare IP, so that the prefix length and the interface in its
     name make no difference. Only a link-local address belongs to its interface. Agents of raftd 0.3
     and earlier do not know that lock, and are excluded by the lock of the short name."""
-    if not (address := address_of(name)):
+    address = address_of(name)
+    if not address:
         return {name}
-    ip, *rest = address.split("-")
-    scope = rest[1:] if ip.startswith("fe80:") else []
-    return {name, _short_name(name), ADDRESS + "-".join([ip, *scope])}
+    ip, _, length_and_interface = address.partition("-")
+    _, separator, interface = length_and_interface.partition("-")
+    ip_lock = f"{ADDRESS}{ip}"
+    if ip.startswith("fe80:") and separator:
+        ip_lock += f"-{interface}"
+    return {name, _short_name(name), ip_lock}
 
 
 def is_ip_lock(lock: str) -> bool:
+    """Return whether this is the lock of a bare IP address, which is not the name of a unit."""
     return lock.startswith(ADDRESS) and not lock.endswith(".service")
 
 
 def _short_name(name: str) -> str:
     """Return the name of an address without its interface, unless the address is link-local."""
     if name.startswith(ADDRESS) and not name.startswith(f"{ADDRESS}fe80:"):
-        words = name.removeprefix(ADDRESS).removesuffix(".service").split("-")
-        return f"{ADDRESS}{'-'.join(words[:2])}.service"
+        instance = name.removeprefix(ADDRESS).removesuffix(".service")
+        ip_and_length = "-".join(instance.split("-")[:2])
+        return f"{ADDRESS}{ip_and_length}.service"
     return name
 
 
 def other_locks(members: Sequence[SetUnit]) -> tuple[str, ...]:
     """Return the locks that a set needs in addition to the lock of its elected unit."""
-    services = [each.name for each in members if each.name.endswith(".service")]
-    roots = {each.name for each in members if each.role == "elected"}
-    return tuple(sorted({lock for name in services for lock in lock_names(name)} - roots))
+    locks: set[str] = set()
+    for member in members:
+        if member.name.endswith(".service"):
+            locks |= lock_names(member.name)
+    elected = {member.name for member in members if member.role == "elected"}
+    return tuple(sorted(locks - elected))
