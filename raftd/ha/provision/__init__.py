@@ -1,14 +1,16 @@
 """Sets up, changes and undoes failover on this host: `raftctl units add`, `set` and `remove`.
 
-request    Parses what the administrator asks for.
-existing   Reads the present setup, as a request or as a command line.
-plan       Validates the request against this host's units, and lists the changes.
-ordering   Omits the dependencies that would create an ordering cycle.
-conflicts  Validates the plan against the cluster and the network.
-effects    Finds what the plan would drop, stop or endanger.
-adding     Applies the plan, and waits for the agent.
-removing   Takes a set off this host.
-own_files  Writes files, and tells them from those of an administrator.
+request       Parses what the administrator asks for.
+existing      Reads the present setup, as a request or as a command line.
+plan          Validates the request against this host's units, and lists the changes.
+dependencies  Decides which dependencies the units of the set need.
+ordering      Omits the dependencies that would create an ordering cycle.
+conflicts     Validates the plan against the cluster and the network.
+effects       Finds what the plan would drop, stop or endanger.
+adding        Applies the plan, and waits for the agent.
+removing      Takes a set off this host.
+own_files     Writes files, and tells them from those of an administrator.
+directives    Parses and formats the lines of the generated unit files.
 
 The commands validate before they change anything. Their steps are ordered so that the set is
 guarded after each one, and so that repeating an interrupted command completes it.

@@ -17,7 +17,7 @@ from raftd.ha.cluster import survey
 from raftd.ha.cluster.session import Session
 from raftd.ha.local.files import Files
 from raftd.ha.local.probes import probe
-from raftd.ha.local.settings import are_addresses
+from raftd.ha.local.settings import CheckSettings, are_addresses
 from raftd.ha.provision.conflicts import in_child
 from raftd.ha.provision.own_files import OwnFiles
 from raftd.ha.provision.plan import Plan, agent_unit
@@ -41,11 +41,13 @@ _AGENT_ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin
 
 
 def systemctl(*words: str) -> None:
+    """Run systemctl with a timeout that allows for a slow start or stop. Raises Failure."""
     run("systemctl", *words, timeout_s=JOB_S)
 
 
 def current_graph(name: str, *, may_reload: bool) -> Graph:
-    """Return this host's units. Edits must be loaded now, or they would escape the validation."""
+    """Return this host's units. With `may_reload`, first reload systemd if the files of the unit
+    `name` have changed, because edits that are loaded later would escape the validation."""
     if may_reload and "yes" in run("systemctl", "show", "-P", "NeedDaemonReload", "--", name):
         systemctl("daemon-reload")
     return Graph(query, Files(name).hints())
@@ -60,21 +62,27 @@ def polls(seconds: float = TIMEOUT_S) -> Iterator[float]:
 
 
 def apply(plan: Plan, graph: Graph, *, is_standby: bool) -> None:
-    """Change this host. `is_standby` means that another host already has the lock."""
-    own, agent = OwnFiles(plan.unit), agent_unit(plan.unit)
+    """Write the plan's files, enable the agent, and start or reload it. `is_standby` means that
+    another host already has the lock."""
+    own = OwnFiles(plan.unit)
+    agent = agent_unit(plan.unit)
     with own.changing():
-        # No agent may start without its settings, and no service may start an unguarded address.
-        first = [each for each in plan.writes if each in {own.settings, own.target}]
-        for path in first:
-            own.write(path, plan.writes[path])
+        # The command can be interrupted at any step. No agent may start without its settings, so
+        # they come first. No service may start an unguarded address, so the drop-ins come last.
+        needed_by_agent = {own.settings, own.target}
+        for path, text in plan.writes.items():
+            if path in needed_by_agent:
+                own.write(path, text)
         _save_set(plan, graph)
         systemctl("enable", "--no-reload", "--", agent)
-        for path in plan.writes.keys() - first:
-            own.write(path, plan.writes[path])
+        for path, text in plan.writes.items():
+            if path not in needed_by_agent:
+                own.write(path, text)
         for path in plan.deletes:
             own.delete(path)
         _disable(plan.disables, own.target.parent)
         systemctl("daemon-reload")
+
         if plan.has_agent:
             _stop_former_addresses(plan)
             systemctl("reload", "--", agent)
@@ -82,49 +90,64 @@ def apply(plan: Plan, graph: Graph, *, is_standby: bool) -> None:
         stop(plan.former)
         _save_set(plan, graph, without=plan.former)
         if plan.starts_agent:
-            if is_standby:  # the agent would allow only the time of an emergency stop
-                stop([each.name for each in plan.members if each.role != "mount"])
+            if is_standby:  # The agent would allow only the time of an emergency stop.
+                stop([member.name for member in plan.members if member.role != "mount"])
             _start_agent(agent)
 
 
 def _save_set(plan: Plan, graph: Graph, without: Sequence[str] = ()) -> None:
-    """Save the present and future members, so that the next reload of systemd guards them all."""
+    """Save the set with its storage, so that the next reload of systemd guards all of its units.
+    Members that leave the set stay in the saved list, unless they are in `without`."""
     files = Files(plan.unit)
-    former = [each for each in files.members() if each.name not in {*plan.names, *without}]
+    not_leaving = {*plan.names, *without}
+    leaving = [member for member in files.members() if member.name not in not_leaving]
     try:
-        for _ in polls():
-            if files.save([*plan.members, *former], files.other_sets()):
+        for _ in polls():  # `save` returns False if another set has changed at the same time.
+            if files.save(plan.members + leaving, files.other_sets()):
                 break
         files.save_users(mount_users(graph, plan.members))
         storage = find_storage(graph, plan.members, files.other_sets(), files.storage_units())
         files.save_storage(storage)
         if not files.is_registered() and not files.permits():
-            # An agent that was disabled has left the guard open.
-            OwnFiles(plan.unit).pending.with_name(plan.unit).unlink(missing_ok=True)
+            # An agent that was disabled has left the guard open. Deleting the file closes it.
+            OwnFiles(plan.unit).permit.unlink(missing_ok=True)
     except OSError as error:
         raise Failure(f"cannot save the set of {plan.unit}: {error}") from None
 
 
 def _disable(units: Sequence[str], directory: Path) -> None:
-    """Disable units. systemctl also deletes the link to a unit file that is stored elsewhere."""
-    names = {*units, *(re.sub(r"@.*\.", "@.", each) for each in units)}
-    links = {path: path.readlink() for name in names if (path := directory / name).is_symlink()}
+    """Disable units, whether they are enabled permanently or only until the next boot.
+
+    If a unit file in `directory` is a link to a file elsewhere, systemctl also deletes that link,
+    and the unit would no longer exist. Such links are therefore restored."""
+    if not units:
+        return
+    link_targets = {}
+    for unit in units:
+        template = re.sub(r"@.*\.", "@.", unit)  # The file of a@b.service can be a@.service.
+        for path in (directory / unit, directory / template):
+            if path.is_symlink():
+                link_targets[path] = path.readlink()
     try:
-        for scope in (["--runtime"], []) if units else ():
-            systemctl("disable", "--no-reload", *scope, "--", *units)
+        systemctl("disable", "--no-reload", "--runtime", "--", *units)
+        systemctl("disable", "--no-reload", "--", *units)
     finally:
-        for path, target in links.items():
+        for path, target in link_targets.items():
             with suppress(FileExistsError):
                 path.symlink_to(target)
 
 
 def stop(units: Sequence[str]) -> None:
     """Stop those of the units that are running."""
-    if units and (left := [each.id for each in query(units) if not each.has_ended]):
-        systemctl("stop", "--", *left)
+    if not units:
+        return
+    running = [unit.id for unit in query(units) if not unit.has_ended]
+    if running:
+        systemctl("stop", "--", *running)
 
 
 def _start_agent(agent: str) -> None:
+    """Start the agent's service. If that fails, raise Failure with the agent's own explanation."""
     try:
         systemctl("start", "--", agent)
     except ProgramFailed as error:
@@ -133,73 +156,104 @@ def _start_agent(agent: str) -> None:
 
 
 def _stop_former_addresses(plan: Plan) -> None:
-    """Stop the addresses that have left the set. An earlier stop would count as a failure of the
-    set, and after its reload the agent would no longer supervise them."""
+    """Wait until the running agent has noticed which addresses left the set, and stop them.
+
+    The agent would treat an earlier stop as a failure of the set. The stop cannot wait until after
+    the agent's reload either, because the agent would then no longer supervise the addresses."""
     for _ in polls():
-        former = [m for m in Files(plan.unit).members() if m.name not in plan.names]
-        if not any(each.starts for each in former if each.role == "address"):
-            stop([each.name for each in former if each.role == "address"])
+        leaving = [member for member in Files(plan.unit).members() if member.name not in plan.names]
+        addresses = [member for member in leaving if member.role == "address"]
+        # The agent saves the set again when it notices, without starting these addresses.
+        if not any(address.starts for address in addresses):
+            stop([address.name for address in addresses])
             return
     raise Failure(f"the agent of {plan.unit} has not noticed the change: see `raftctl doctor`")
 
 
 def try_check(plan: Plan) -> str | None:
-    """Run the check once. Return why it fails, an empty string if it passes, or None if the result
-    would mean nothing. A command's output may contain a password, so it is not returned."""
-    if (check := plan.settings.check) is None:
+    """Run the health check once. Return why it fails, an empty string if it passes, or None if
+    there is no check or its result would mean nothing."""
+    check = plan.settings.check
+    if check is None:
         return None
     if re.search(r"\bpgrep\b.*\s(-\w*f|--full)", check.target):
-        return None  # it would find the command line of this process
+        return None  # `pgrep -f` would find the command line of this process.
     if not check.runs_on_standbys(plan.names) and not _is_up(plan, check.target):
-        return None
+        return None  # The check tests units that are not running on this host.
+    return _probe_once(check)
 
-    def work() -> None:
+
+def _probe_once(check: CheckSettings) -> str:
+    """Run a health check in a child process with the agent's environment. Return why the check
+    fails, or an empty string if it passes."""
+
+    def probe_as_agent() -> None:
         os.chdir("/")
         os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
         os.environ.clear()
         os.environ.update(_AGENT_ENVIRONMENT)
-        probe(check)()
+        run_probe = probe(check)
+        run_probe()
 
-    status, output = in_child(work, seconds := min(check.timeout_s, TIMEOUT_S))
-    if not status:
-        return "" if status == 0 else f"no response in {seconds:g} s"
-    return f"exit status {status}" if check.kind == "command" or not output else output.strip()
+    timeout_s = min(check.timeout_s, TIMEOUT_S)
+    status, output = in_child(probe_as_agent, timeout_s)
+    if status is None:
+        return f"no response in {timeout_s:g} s"
+    if status == 0:
+        return ""
+    # A command's output may contain a password, so it is never returned.
+    if check.kind == "command" or not output:
+        return f"exit status {status}"
+    return output.strip()
 
 
-def _is_up(plan: Plan, mentioned_in: str) -> bool:
-    """Return whether the elected unit is active, with the addresses that a text mentions."""
-    addresses = [each for each in plan.names if ip_of(each) and ip_of(each) in mentioned_in]
-    return all(each.is_active for each in query([plan.unit, *addresses]))
+def _is_up(plan: Plan, text: str) -> bool:
+    """Return whether the elected unit is active on this host, and so is each of the set's addresses
+    whose IP address occurs in `text`."""
+    addresses = [name for name in plan.names if ip_of(name)]
+    mentioned = [address for address in addresses if ip_of(address) in text]
+    return all(unit.is_active for unit in query([plan.unit, *mentioned]))
 
 
 def local_data(plan: Plan) -> list[str]:
-    """Return the directories in which the set's running processes keep data on this host."""
+    """Return the directories in which the set's running processes keep data on this host, or an
+    empty list if the search fails. It runs in a child process, because reading /proc can hang."""
 
-    def work() -> None:
-        pids = [Groups().processes(each.group) for each in plan.members if each.starts]
+    def print_directories() -> None:
+        pids = [Groups().processes(member.group) for member in plan.members if member.starts]
         os.write(2, "\n".join(directories(pids, plan.names)).encode())
 
-    status, output = in_child(work, IO_TIMEOUT_S)
+    status, output = in_child(print_directories, IO_TIMEOUT_S)
     return output.splitlines() if status == 0 else []
 
 
 def holders_data(session: Session, plan: Plan, holder: Candidate, node: str) -> list[str]:
-    """Return the holder's local data. A service that has just started gets a moment to open it."""
+    """Return the directories in which the holder keeps local data. `node` is this host's node.
+
+    If this host is the holder, its processes are examined directly. Otherwise, or if that finds
+    nothing, the result comes from the report of the holder's agent."""
     if are_addresses(plan.names):
         return []
     if holder.node == node:
-        scans = (local_data(plan) for _ in polls(1.0 if plan.starts_agent else 0.1))
-        if found := next(filter(None, scans), None):
-            # The next host's command knows this data only from the new agent's report.
-            for _ in polls(_FIRST_REPORT_S) if plan.starts_agent else ():
-                if report(session, plan.unit, holder).local_data:
-                    break
-            return found
-    return [*report(session, plan.unit, holder).local_data]
+        # A service that has just started gets a moment to open its files.
+        for _ in polls(1.0 if plan.starts_agent else 0.1):
+            if data := local_data(plan):
+                if plan.starts_agent:
+                    _wait_for_reported_data(session, plan.unit, holder)
+                return data
+    return list(report(session, plan.unit, holder).local_data)
+
+
+def _wait_for_reported_data(session: Session, name: str, holder: Candidate) -> None:
+    """Wait a limited time until a new holder's agent has reported its local data. The command on
+    the next host can warn about that data only if it finds the report."""
+    for _ in polls(_FIRST_REPORT_S):
+        if report(session, name, holder).local_data:
+            return
 
 
 def report(session: Session, name: str, host: Candidate) -> agents.Report:
-    """Return the report of an agent, or an empty one if it is unknown."""
+    """Return the report of the agent for the unit `name` on `host`. It is empty if unknown."""
     with suppress(Failure):
         return survey.reports(session, {name: [host]})[name, host.node]
     return agents.Report()
@@ -207,37 +261,57 @@ def report(session: Session, name: str, host: Candidate) -> agents.Report:
 
 def is_syncing(plan: Plan) -> bool:
     """Return whether this host must wait for a resync, as the standby of a new disk does."""
-    return any(Files(plan.unit).disk(each)[0] == SYNCING for each in plan.disks)
+    for disk in plan.disks:
+        state, _ = Files(plan.unit).disk(disk)
+        if state == SYNCING:
+            return True
+    return False
 
 
 def settle(session: Session, plan: Plan, node: str) -> list[Candidate]:
-    """Wait until this host runs the set, is a standby, or reports a problem. Return the queue.
+    """Wait until this host runs the set, is a standby, or reports a problem. Return the last known
+    queue for the set's lock, even after a timeout. `node` is this host's node.
 
     The next host's command then finds this host ahead of it in the queue."""
     queue: list[Candidate] = []
     for elapsed_s in polls():
         with suppress(Failure):  # for example, during an election
             queue = survey.units(session).get(plan.unit, [])
-        own = next((each for each in queue if each.node == node), None)
-        if own is None or (own.status is Status.UNFIT and elapsed_s < _FIRST_PROBE_S):
+        own = next((candidate for candidate in queue if candidate.node == node), None)
+        if own is None:
+            continue
+        if own.status is Status.UNFIT and elapsed_s < _FIRST_PROBE_S:
             continue
         if plan.has_agent and not _has_adopted(session, plan, own):
             continue
         if own.cannot_start and plan.disks and not is_syncing(plan):
-            continue  # just after an import, the hosts have yet to reconnect
-        if own is not queue[0] or own.status not in {Status.WAITS, Status.RUNS}:
+            continue  # Just after the import of a disk, its hosts have yet to reconnect.
+        is_holder = own is queue[0]
+        is_starting_or_running = own.status in {Status.WAITS, Status.RUNS}
+        if not is_holder or not is_starting_or_running:
             break
-        if own.status is Status.RUNS and _is_up(plan, " ".join(plan.names)):
+        all_addresses = " ".join(plan.names)
+        if own.status is Status.RUNS and _is_up(plan, all_addresses):
             break
     return queue
 
 
 def _has_adopted(session: Session, plan: Plan, own: Candidate) -> bool:
-    """Return whether the agent uses the new settings, and another set may take former addresses."""
+    """Return whether the reloaded agent uses the new settings, and has given up the addresses that
+    left the set, so that another set can take them. `own` is the agent's place in the queue.
+
+    The result is False if the cluster or the agent's saved settings cannot be read."""
+    former_locks: set[str] = set()
+    for unit in plan.former:
+        former_locks |= lock_names(unit)
+    for unit in plan.names:  # A new unit for the same IP address needs some of the same locks.
+        former_locks -= lock_names(unit)
     with suppress(Failure, ValueError):
-        used = [n for n, queue in survey.locks(session).items() if queue[0].lease == own.lease]
-        used += report(session, plan.unit, own).units
-        former = {lock for each in plan.former for lock in lock_names(each)}
-        is_free = former.difference(*map(lock_names, plan.names)).isdisjoint(used)
-        return is_free and json.loads(Files(plan.unit).state("settings")) == plan.table
+        queues = survey.locks(session)
+        held_locks = [lock for lock, queue in queues.items() if queue[0].lease == own.lease]
+        reported_units = report(session, plan.unit, own).units
+        if not former_locks.isdisjoint([*held_locks, *reported_units]):
+            return False
+        agent_settings: object = json.loads(Files(plan.unit).state("settings"))
+        return agent_settings == plan.table
     return False

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 from shlex import quote
 
@@ -11,115 +11,187 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.local import settings
 from raftd.ha.local.files import Files
-from raftd.ha.provision import request
+from raftd.ha.provision import directives, request
 from raftd.ha.provision.own_files import OwnFiles
-from raftd.ha.provision.request import OPTIONS, Request
+from raftd.ha.provision.request import OPTIONS, AddressParts, Request
 from raftd.ha.systemd.unit import disk_of, elected_name, ip_of
 from raftd.ha.systemd.unit_set import Graph, SetUnit, is_replicated
 
 _NOT_BY_HAND = ("/lib/", "/usr/lib/", "/run/")
+"""The files in these directories come from packages and generators, or do not survive a reboot."""
 
 
 def local_unit(word: str, *, accepts_member: bool = False) -> str | None:
-    """Return the elected unit of this host that `word` means, or None if there is none."""
-    files = Files("")
-    known = files.elected() | {each.stem for each in OwnFiles("").pending.parent.glob("*.pending")}
+    """Return the elected unit of this host that the argument `word` means, or None if there is
+    none. The word is an address, or a unit's name with or without its suffix.
+
+    If the word means another member of a set, return that set's elected unit if `accepts_member`,
+    and otherwise raise Failure. An ambiguous word also raises Failure."""
+    roots = _elected_or_pending()
     if request.is_address(word):
-        ip, _, interface = request.address_parts(word)
-        stems = [each.stem for each in Path(settings.DIRECTORY).glob("*.toml")]
-        names = {*known, *(f"{each}.service" for each in stems)}
-        meant = sorted(each for each in names if ip_of(each) == ip)
-        meant = [each for each in meant if request.address_parts(each)[2] == interface] or meant
+        address = request.address_parts(word)
+        ip = address.ip
+        candidates = _units_of_address(address, roots)
     else:
-        ip, meant = "", [request.unit_name(word), elected_name(f"{word}.target")]
-    found = [name for name in meant if name in known or OwnFiles(name).found()]
-    if len(found) > 1:
-        if exact := {word, f"{word}.service"}.intersection(found if ip else ()):
-            return exact.pop()
-        refuse(f"{word} could mean {' or '.join(found)}: specify one of these units")
-    for root in () if found else sorted(known):
-        if any(ip_of(m.name) == ip if ip else m.name in meant for m in files.members(root)):
-            if accepts_member:
+        ip = ""
+        candidates = [request.unit_name(word), elected_name(f"{word}.target")]
+    matches = [name for name in candidates if name in roots or OwnFiles(name).found()]
+    if len(matches) == 1:
+        return matches[0]
+    if matches:
+        # The user can choose among several units of one IP address by giving the unit's name.
+        exact_matches = {word, f"{word}.service"}.intersection(matches)
+        if ip and exact_matches:
+            return exact_matches.pop()
+        refuse(f"{word} could mean {' or '.join(matches)}: specify one of these units")
+    root = _set_containing(roots, ip, candidates)
+    if root is not None and not accepts_member:
+        advice = f"run `raftctl units remove {quote(root)}` to remove the whole set"
+        if ip:
+            advice += f", or `raftctl units set {quote(root)} --remove-address {ip}`"
+        refuse(f"{word} fails over with {root}: {advice}")
+    return root
+
+
+def _elected_or_pending() -> set[str]:
+    """Return the elected units of this host, including those of interrupted commands."""
+    elected = Files("").elected()
+    run_directory = OwnFiles("").pending.parent
+    return elected | {path.stem for path in run_directory.glob("*.pending")}
+
+
+def _units_of_address(address: AddressParts, roots: Collection[str]) -> list[str]:
+    """Return the raftd-address@ services for an IP address that are in `roots` or have a settings
+    file. If some of them have the same interface as `address`, return only those."""
+    names = set(roots)
+    for path in Path(settings.DIRECTORY).glob("*.toml"):
+        names.add(f"{path.stem}.service")
+    same_ip = sorted(name for name in names if ip_of(name) == address.ip)
+    same_interface = [
+        name for name in same_ip if request.address_parts(name).interface == address.interface
+    ]
+    return same_interface or same_ip
+
+
+def _set_containing(roots: Collection[str], ip: str, names: Collection[str]) -> str | None:
+    """Return the first elected unit in `roots` whose saved set has the address `ip`. If `ip` is
+    empty, look for one of the units in `names` instead."""
+    files = Files("")
+    for root in sorted(roots):
+        for member in files.members(root):
+            is_match = ip_of(member.name) == ip if ip else member.name in names
+            if is_match:
                 return root
-            one = f", or `raftctl units set {quote(root)} --remove-address {ip}`" if ip else ""
-            refuse(
-                f"{word} fails over with {root}: run `raftctl units remove {quote(root)}` to remove"
-                f" the whole set{one}"
-            )
-    return next(iter(found), None)
+    return None
 
 
 def _as_request(name: str) -> Request:
+    """Return a request with the present addresses and settings of the elected unit `name`."""
     own = OwnFiles(name)
     is_group = own.target in own.found()
-    listed = own.listed(own.target if is_group else own.drop_in(name))
-    return Request(name, tuple(filter(ip_of, listed)), is_group, settings.read(name))
+    listed = own.listed(own.main_file(is_group=is_group))
+    addresses = tuple(filter(ip_of, listed))
+    return Request(name, addresses, is_group, settings.read(name))
 
 
 def changed(word: str, added: Sequence[str], removed: Sequence[str]) -> Request:
-    """Return the request for the existing setup, with more address units and fewer addresses."""
+    """Return the request for the existing setup of the set that `word` means, with other addresses.
+
+    `added` are the names of raftd-address@ services. Each replaces any unit with the same IP
+    address. `removed` are addresses as the user has typed them."""
     name = local_unit(word, accepts_member=True)
     if name is None or name not in Files(name).elected():
         message = f"{word} is not set up on this host: use `raftctl units add`"
         raise Failure(message, ExitCode.NOT_FOUND)
-    found, ips = _as_request(name), {request.address_parts(each)[0] for each in removed}
-    for ip in ips.intersection(map(ip_of, added)):
-        raise Failure(f"{ip} is both added and removed: omit one option", ExitCode.USAGE)
-    kept = [each for each in found.addresses if ip_of(each) not in {*ips, *map(ip_of, added)}]
+    present = _as_request(name)
+    removed_ips = {request.address_parts(address).ip for address in removed}
+    added_ips = [ip_of(unit) for unit in added]
+    if contradictory := removed_ips.intersection(added_ips):
+        message = f"{contradictory.pop()} is both added and removed: omit one option"
+        raise Failure(message, ExitCode.USAGE)
+    changed_ips = removed_ips.union(added_ips)
+    kept = [unit for unit in present.addresses if ip_of(unit) not in changed_ips]
     addresses = tuple(sorted({*kept, *added} - {name}))
-    if ip_of(name) in ips or (found.is_group and not addresses):
+
+    elected_ip = ip_of(name)  # empty unless the elected unit is itself an address
+    if elected_ip in removed_ips or (present.is_group and not addresses):
         refuse(f"{name} would have no address left: run `raftctl units remove {quote(name)}`")
-    if ip_of(name) and addresses:
+    if elected_ip and addresses:
         refuse(
-            f"{ip_of(name)} is elected alone: remove it with `raftctl units remove`, and then add"
+            f"{elected_ip} is elected alone: remove it with `raftctl units remove`, and then add"
             " the addresses that should move together with `raftctl units add --name NAME`"
         )
-    return found._replace(addresses=addresses, removed=ips)
+    return present._replace(addresses=addresses, removed=removed_ips)
 
 
 def add_command(name: str, members: Sequence[SetUnit]) -> str:
-    """Return the shell command that repeats this host's setup, once `edited_files` are copied."""
-    found, own = _as_request(name), OwnFiles(name)
-    words = ["--name", name.removesuffix(".target")] if found.is_group else [_as_typed(name)]
-    for each in found.addresses:
-        words += ["--address", _as_typed(each)]
-    if "RequiresMountsFor=" in own.found().get(own.drop_in(name), ""):
-        for disk in filter(None, (disk_of(each.name) for each in members if each.starts)):
-            words += ["--disk", disk]
-    for key, value in () if own.is_foreign(own.settings) else request.flat(found.table).items():
-        if key in OPTIONS:
-            words += [OPTIONS[key]] if value is True else [OPTIONS[key], str(value)]
-    return " ".join(["raftctl units add", *map(_quoted, words)])
+    """Return the shell command that repeats this host's setup of the set `name` on another host.
+    It omits what the administrator's own files configure, so `edited_files` must be copied too."""
+    present = _as_request(name)
+    own = OwnFiles(name)
+    words = ["--name", name.removesuffix(".target")] if present.is_group else [_as_typed(name)]
+    for address in present.addresses:
+        words += ["--address", _as_typed(address)]
+    # The disks come from --disk only if the generated drop-in mounts them.
+    if directives.mount_points(own.directives(own.drop_in(name))):
+        for member in members:
+            disk = disk_of(member.name)
+            if disk and member.starts:
+                words += ["--disk", disk]
+    if not own.is_foreign(own.settings):
+        for key, value in request.flat(present.table).items():
+            if key not in OPTIONS:  # The command derives this setting from the others.
+                continue
+            words.append(OPTIONS[key])
+            if value is not True:  # A flag such as --fence has no value.
+                words.append(str(value))
+    return "raftctl units add " + " ".join(map(_quoted, words))
 
 
 def _as_typed(unit: str) -> str:
+    """Return a unit's name as a command-line argument, such as nginx or 192.0.2.10/24/eth1."""
     if ip_of(unit):
-        return "/".join(filter(None, request.address_parts(unit)))
-    return unit if unit.count(".") > 1 else unit.removesuffix(".service")
+        parts = [part for part in request.address_parts(unit) if part]
+        return "/".join(parts)
+    # Without its suffix, a name such as a.target.service would mean another unit.
+    if unit.count(".") > 1:
+        return unit
+    return unit.removesuffix(".service")
 
 
 def _quoted(word: str) -> str:
     """Quote a word for any POSIX shell, on one line and without control characters."""
     if word.isprintable():
         return quote(word)
-    plain = {*range(32, 127)} - {*b"\\'"}
-    text = "".join(chr(byte) if byte in plain else f"\\0{byte:03o}" for byte in word.encode())
-    return f"\"$(printf %b '{text}')\""
+    # `printf %b` restores the bytes from their octal escapes.
+    escaped = ""
+    for byte in word.encode():
+        character = chr(byte)
+        if " " <= character <= "~" and character not in "\\'":
+            escaped += character
+        else:
+            escaped += f"\\0{byte:03o}"
+    return f"\"$(printf %b '{escaped}')\""
 
 
 def edited_files(name: str, graph: Graph, members: Sequence[SetUnit]) -> list[str]:
     """Return the set's files and links that neither a package nor `add_command` would create."""
     own = OwnFiles(name)
-    units = [graph[each.name] for each in members if not is_replicated(graph[each.name])]
-    paths = {str(own.settings), *(path for unit in units for path in (unit.path, *unit.drop_ins))}
-    for each in members:
-        paths.update(
-            f"{own.target.parent}/{unit.id}.{kind}/{each.name}"
-            for unit in units
-            for kind in ("wants", "requires")
-        )
-    generated = (
-        {own.settings} & own.found().keys() if own.is_foreign(own.drop_in(name)) else own.found()
-    )
-    paths -= set(map(str, generated))
-    return sorted(p for p in paths if os.path.lexists(p) and not p.startswith(_NOT_BY_HAND))
+    paths = {str(own.settings)}
+    for member in members:
+        unit = graph[member.name]
+        if is_replicated(unit):  # The units of a replicated disk are managed by `raftctl disks`.
+            continue
+        paths.add(unit.path)
+        paths.update(unit.drop_ins)
+        # Links such as those of `systemctl add-wants` make this unit start another member.
+        for other in members:
+            paths.add(f"{own.target.parent}/{unit.id}.wants/{other.name}")
+            paths.add(f"{own.target.parent}/{unit.id}.requires/{other.name}")
+    recreated = set(own.found())
+    if own.is_foreign(own.drop_in(name)):
+        # The command then has no addresses or disks, so it would not write the parts' drop-ins.
+        recreated &= {own.settings}
+    paths -= {str(path) for path in recreated}
+    present = [path for path in paths if os.path.lexists(path)]
+    return sorted(path for path in present if not path.startswith(_NOT_BY_HAND))

@@ -22,7 +22,7 @@ from raftd.ha.provision.own_files import OwnFiles
 from raftd.ha.provision.plan import agent_unit
 from raftd.ha.systemd.storage import find_storage, in_stop_order
 from raftd.ha.systemd.unit import TRIGGERS, ip_of, query
-from raftd.ha.systemd.unit_set import Graph, discover
+from raftd.ha.systemd.unit_set import Graph, SetUnit, discover
 from raftd.workloads.keys import HOLDS, MOVES
 from raftd.workloads.status import Status
 
@@ -31,172 +31,238 @@ _NOTICE_S = 8.0
 
 
 def cluster_status(session: Session) -> dict[str, Any]:
-    """Return the status if the cluster has a quorum, or if this node has been removed from it."""
+    """Return the status if the cluster has a quorum, or if this node has been removed from it.
+    Otherwise, raise Failure."""
     try:
-        survey.units(session)
+        survey.units(session)  # This read needs a quorum, whereas the status does not.
     except Failure as failure:
         if failure.code in {ExitCode.NO_QUORUM, ExitCode.REFUSED}:
             session.close()  # a response may still be in flight
             for _ in polls(_NOTICE_S):
-                if (status := fetch_status(session)).get("removed"):
+                status = fetch_status(session)
+                if status.get("removed"):
                     return status
         raise
     return fetch_status(session)
 
 
 class Removal:
-    """Call `check`, and then `apply`. `status` is the cluster's status."""
+    """The removal of the set of the elected unit `name` from this host. Call `check`, and then
+    `apply`. `status` is the cluster's status."""
 
     def __init__(
         self, session: Session, status: Mapping[str, Any], name: str, graph: Graph
     ) -> None:
-        self._session, self._name, self._graph = session, name, graph
+        self._session = session
+        self._name = name
+        self._graph = graph
         self._node: str = status["node"]
-        self._files, self._own = Files(name), OwnFiles(name)
+        self._files = Files(name)
+        self._own = OwnFiles(name)
         self.is_member = not status.get("removed")
-        members = status["members"] if self.is_member else ()
-        self.unreachable = [each["name"] for each in members if not each["reachable"]]
+        """This host's node still belongs to the cluster."""
+        nodes = status["members"] if self.is_member else ()
+        self.unreachable = [node["name"] for node in nodes if not node["reachable"]]
         """The members that may have an agent although they are not in the queue."""
-        taken = {m.name for members in self._files.other_sets().values() for m in members}
-        self._members = [m.name for m in discover(graph, name, taken) if m.name not in taken]
+
+        taken: set[str] = set()
+        for other_set in self._files.other_sets().values():
+            taken.update(member.name for member in other_set)
+        members = discover(graph, name, taken)
+        self._members = [member.name for member in members if member.name not in taken]
+        """The units of the set that belong to no other set of this host."""
         self._needed_by_other_sets = graph.pulled(taken, ())
+
         self.deletes = list(self._own.found())
-        self.kept = list(
-            filter(self._own.is_foreign, (self._own.settings, self._own.drop_in(name)))
-        )
-        self.is_service = not (ip_of(name) or settings.are_addresses(self._members))
-        self.triggers = [each for each in self._members if each.endswith(TRIGGERS)]
+        paths = (self._own.settings, self._own.drop_in(name))
+        self.kept = [path for path in paths if self._own.is_foreign(path)]
+        """The files that an administrator has written or edited."""
+        self.is_service = not ip_of(name) and not settings.are_addresses(self._members)
+        """The set is more than floating addresses."""
+        self.triggers = [unit for unit in self._members if unit.endswith(TRIGGERS)]
 
     def check(self) -> None:
         """Refuse if the removal would be unsafe, or would cause a needless outage."""
-        name = self._name
         if not self.is_member:
-            if self._files.hold():
-                refuse(
-                    f"{name} is in maintenance mode on this removed host: stop"
-                    f" {' and '.join((agent_unit(name), *self._members))}, and delete"
-                    f" /etc/raftd/elected/{name}.hold. Then run `raftctl units resume --force"
-                    f" {quote(name)}` on a member"
-                )
-            self._check_risks(["the cluster"])
+            self._check_on_removed_host()
             return
-        found = Survey(self._session)
-        if self._files.hold() or found.is_held(name) or name in below(self._session, HOLDS):
+        name = self._name
+        cluster = Survey(self._session)
+        if self._files.hold() or cluster.is_held(name) or name in below(self._session, HOLDS):
             refuse(f"{name} is in maintenance mode: first run `raftctl units resume {quote(name)}`")
-        others = self._others(found)
-        if others and self._is_holder(found):
-            first = f"first run `raftctl units remove {quote(name)}` on {' and '.join(others)}"
-            if self.is_service:
-                successor = found.next(name)
-                move = f"{quote(name)} {successor.node if successor else 'NODE'}"
-                refuse(
-                    f"this host runs {name}, and still has standbys. To remove only this host,"
-                    f" first run `raftctl units move {move}`. To end the failover, {first}"
-                )
-            if found.units[name][0].status.is_running and not self._has_successor(found):
-                refuse(f"no standby can take {name} over: repair one (`raftctl units`), or {first}")
-        self._check_risks(others or self.unreachable)
+        other_hosts = self._other_hosts(cluster)
+        if other_hosts and self._is_holder(cluster):
+            self._check_on_holder(cluster, other_hosts)
+        self._check_risks(other_hosts or self.unreachable)
+
+    def _check_on_removed_host(self) -> None:
+        """Make the checks that need no cluster, on a host whose node has been removed from it."""
+        name = self._name
+        if self._files.hold():
+            units = [agent_unit(name), *self._members]
+            refuse(
+                f"{name} is in maintenance mode on this removed host: stop {' and '.join(units)},"
+                f" and delete /etc/raftd/elected/{name}.hold. Then run"
+                f" `raftctl units resume --force {quote(name)}` on a member"
+            )
+        self._check_risks(["the cluster"])
+
+    def _check_on_holder(self, cluster: Survey, standbys: list[str]) -> None:
+        """Refuse to remove a holder that has standbys. The exception is a set of addresses that is
+        not running, or that a standby can take over."""
+        name = self._name
+        advice = f"first run `raftctl units remove {quote(name)}` on {' and '.join(standbys)}"
+        if self.is_service:
+            successor = cluster.next(name)
+            target = successor.node if successor else "NODE"
+            refuse(
+                f"this host runs {name}, and still has standbys. To remove only this host, first"
+                f" run `raftctl units move {quote(name)} {target}`. To end the failover, {advice}"
+            )
+        holder = cluster.units[name][0]
+        if holder.status.is_running and not self._has_successor(cluster):
+            refuse(f"no standby can take {name} over: repair one (`raftctl units`), or {advice}")
 
     def _check_risks(self, rivals: list[str]) -> None:
-        name = self._name
-        if rivals and (risks := list(self.risks())):
+        """Refuse if this host could later start the set while one of the `rivals` runs it."""
+        if not rivals:
+            return
+        if risks := list(self.risks()):
             refuse(
-                f"without its agent, this host could run {name} beside {' or '.join(rivals)}:"
+                f"without its agent, this host could run {self._name} beside {' or '.join(rivals)}:"
                 f" {'; '.join(risks)}"
             )
 
     def risks(self) -> Iterator[str]:
         """Describe what could start a unit of the set when the guard is gone, and the remedy."""
-        graph, members = self._graph, self._members
-        for name in members:
-            unit = graph[name]
+        for name in self._members:
+            unit = self._graph[name]
             if not name.endswith((".service", ".target", *TRIGGERS)) or unit.load != "loaded":
                 continue
-            if graph.starts_at_boot(name, members) or (name == self._name and unit.is_enabled):
+            is_enabled_root = name == self._name and unit.is_enabled
+            if self._graph.starts_at_boot(name, self._members) or is_enabled_root:
                 remedy = f"run `systemctl disable {quote(name)}`"
                 if not unit.is_enabled:
                     remedy += f", or remove the dependency of {' and '.join(unit.pulled_by)} on it"
                 yield f"{name} starts at boot, so {remedy}"
             if name in self._needed_by_other_sets:
                 yield f"another set of this host starts {name}, so remove that set first"
-            for path, starter in self._own.other_starters(name).items() if ip_of(name) else ():
-                # A package upgrade or a deployment tool may start any service.
-                if starter != self._name or self.is_service:
-                    yield f"{starter} starts {ip_of(name)}, so remove that dependency ({path})"
+            if ip_of(name):
+                yield from self._risks_of_address(name)
 
-    def _others(self, found: Survey) -> list[str]:
-        return sorted({each.node for each in found.units.get(self._name, ())} - {self._node})
+    def _risks_of_address(self, address: str) -> Iterator[str]:
+        """Describe the administrator's dependencies that would still start a floating address."""
+        for path, starter in self._own.other_starters(address).items():
+            # A package upgrade or a deployment tool may start any service, even a disabled one.
+            # Only the elected unit of a set of addresses is harmless.
+            if starter != self._name or self.is_service:
+                yield f"{starter} starts {ip_of(address)}, so remove that dependency ({path})"
 
-    def _is_holder(self, found: Survey) -> bool:
-        return (holder := found.runs(self._name)) is not None and holder.node == self._node
+    def _other_hosts(self, cluster: Survey) -> list[str]:
+        """Return the nodes of the other hosts in the queue for the set's lock."""
+        nodes = {candidate.node for candidate in cluster.units.get(self._name, ())}
+        return sorted(nodes - {self._node})
 
-    def _has_successor(self, found: Survey) -> bool:
-        successor = found.next(self._name)
-        if successor is not None and successor.status is Status.UNFIT:
+    def _is_holder(self, cluster: Survey) -> bool:
+        """Return whether this host has the set's lock."""
+        holder = cluster.runs(self._name)
+        return holder is not None and holder.node == self._node
+
+    def _has_successor(self, cluster: Survey) -> bool:
+        """Return whether the next standby would run the set after this host's agent has stopped."""
+        successor = cluster.next(self._name)
+        if successor is None:
+            return False
+        if successor.status is Status.UNFIT:
+            # The standby's check fails, so it runs the set only if the check is optional. This
+            # host's settings stand in for those of the standby.
             with suppress(Failure):
                 check = settings.load(self._name).check
                 return check is not None and not check.required
-        return successor is not None and successor.works
+        return successor.works
 
     def apply(self) -> None:
-        """Stop the set. It stays guarded until no service of it can start an address any more."""
-        name, own, agent = self._name, self._own, agent_unit(self._name)
+        """Stop the set, disable its agent, and delete the generated files. A set of addresses first
+        moves to a standby. The last host also deletes the cluster's records of the set."""
+        name = self._name
+        own = self._own
         if self.is_member and not self.is_service:
             self._hand_over()
-        agents = [agent, agent.removesuffix(".service")] if name.endswith(".target") else [agent]
+        agent = agent_unit(name)
+        agents = [agent]
+        if name.endswith(".target"):  # The target raftd-elect@NAME.target forwards to the service.
+            agents.append(agent.removesuffix(".service"))
         with own.changing():
             stop(agents)
-            if name in self._files.elected():  # an agent that was not running has stopped nothing
-                stop([each.name for each in self._files.members() if each.name in self._members])
+            if name in self._files.elected():  # An agent that was not running has stopped nothing.
+                stop([member.name for member in self._saved_members()])
                 self._stop_storage_helpers()
-            for path in set(self.deletes) - {own.settings}:
-                own.delete(path)
+
+            # The set stays guarded until none of its services can start an address any more.
+            for path in self.deletes:
+                if path != own.settings:
+                    own.delete(path)
             systemctl("daemon-reload")
-            for scope in (["--runtime"], []):
-                systemctl("disable", "--no-reload", *scope, "--", *agents)
+            systemctl("disable", "--no-reload", "--runtime", "--", *agents)
+            systemctl("disable", "--no-reload", "--", *agents)
             self._files.retire()
+            # No agent may start without its settings, so they go only after it is disabled.
             if own.settings in self.deletes:
                 own.delete(own.settings)
             systemctl("daemon-reload")
+
+            # `retire` has opened the guards through the permit, which they need while any is left.
             if not self._files.guarded():
-                own.delete(own.pending.with_name(name))  # the permit
-            with suppress(Failure):  # systemd has already unloaded the units that did not fail
+                own.delete(own.permit)
+            with suppress(Failure):  # systemd has already unloaded the units that did not fail.
                 systemctl("reset-failed", "--", agent, *filter(ip_of, self._members))
             if self.is_member:
                 self._forget_if_last()
 
+    def _saved_members(self) -> list[SetUnit]:
+        """Return the members in the saved set that still belong to this set and to no other."""
+        return [member for member in self._files.members() if member.name in self._members]
+
     def _stop_storage_helpers(self) -> None:
+        """Stop the services that have prepared the set's storage, one at a time."""
         files = self._files
-        graph = Graph(query, {})
-        stopped = [member for member in files.members() if member.name in self._members]
-        storage = find_storage(graph, stopped, files.other_sets(), files.storage_units())
+        graph = Graph(query, {})  # The states in `self._graph` are from before the set's stop.
+        members = self._saved_members()
+        storage = find_storage(graph, members, files.other_sets(), files.storage_units())
         for helper in in_stop_order(storage.helpers, graph.units):
             stop([helper.name])
 
     def _hand_over(self) -> None:
-        """Move the addresses while this host can still take them back. A drained or ineligible
-        standby accepts no move, but takes them when this host's agent stops."""
-        name, has_asked = self._name, False
+        """If this host is the holder, move the addresses to a standby, and wait until they run
+        there. Until then, this host's agent can still take them back. Raises Failure."""
+        name = self._name
+        has_requested_move = False
         for _ in polls():
-            found = Survey(self._session)
-            if not self._others(found):
+            cluster = Survey(self._session)
+            if not self._other_hosts(cluster):
                 return
-            if not self._is_holder(found):
-                if not has_asked or found.units[name][0].status.is_running:
+            if not self._is_holder(cluster):
+                holder = cluster.units[name][0]
+                if holder.status.is_running or not has_requested_move:
                     return
-            elif name not in found.moves:
+            elif name not in cluster.moves:  # A pending move is awaited, and never replaced.
                 self.check()
-                successor = found.next(name)
-                if successor is None or not successor.works or successor.node in found.drained:
+                successor = cluster.next(name)
+                if successor is None or not successor.works or successor.node in cluster.drained:
+                    # A drained or ineligible standby accepts no move, but takes the addresses
+                    # when this host's agent stops.
                     return
-                survey.do(self._session, calls.txn(Txn([], [Put(MOVES + name, successor.node)])))
-                has_asked = True
+                request_move = Put(MOVES + name, successor.node)
+                survey.do(self._session, calls.txn(Txn([], [request_move])))
+                has_requested_move = True
         raise Failure(f"no standby has taken {name} over, so it was not removed: `raftctl doctor`")
 
     def _forget_if_last(self) -> None:
-        for _ in polls():  # the lease of a killed agent must expire
+        """Wait a limited time until this host has left the queue for the set's lock. If no other
+        host is in the queue, delete the cluster's records of the set."""
+        for _ in polls():  # A killed agent stays in the queue until its lease expires.
             queue = survey.units(self._session).get(self._name, [])
             if not queue:
                 survey.forget(self._session, self._name)
-            if all(each.node != self._node for each in queue):
+            if all(candidate.node != self._node for candidate in queue):
                 return

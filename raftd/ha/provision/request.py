@@ -33,9 +33,15 @@ OPTIONS = {
 }
 """The option for each setting."""
 _TIMES = ("ttl", "stop_time", "grace")
+_CLEARED_BY = {"notify": ("notify",), "check": (*settings.KINDS, "exclusive", "grace")}
+"""The settings that --no-notify and --no-check remove."""
+_UNSAFE_IN_INSTANCE = rb"[^\w.-]|\.(?=(?:service|target|timer)$)"
+"""Finds the bytes that need an escape in a unit's name, and a dot that would look like a suffix."""
 
 
 class Request(NamedTuple):
+    """The setup that the administrator wants for one set on this host."""
+
     unit: str
     """The full name of the elected unit."""
     addresses: tuple[str, ...] = ()
@@ -52,12 +58,27 @@ class Request(NamedTuple):
     """The IP addresses that `set` removes. None for `add`, which removes whatever is omitted."""
 
 
+class AddressParts(NamedTuple):
+    """The parts of an address such as 192.0.2.10/24/eth1. An omitted part is an empty string."""
+
+    ip: str
+    """The IP address in its canonical form."""
+    length: str
+    """The prefix length or the netmask, which has not been validated."""
+    interface: str
+
+
 def for_units(
     words: Sequence[str], addresses: Sequence[str], interface: str | None, name: str | None
 ) -> Request:
-    """Return the request for at most one service and any number of addresses."""
-    services = [each for each in words if not is_address(each)]
-    units = address_units([*filter(is_address, words), *addresses], interface)
+    """Return the request for at most one service and any number of addresses.
+
+    `words` are the command's arguments, and the other parameters are the values of --address,
+    --interface and --name. The elected unit is the service if there is one. Otherwise, it is a new
+    target with the given name, or the only address."""
+    services = [word for word in words if not is_address(word)]
+    positional_addresses = [word for word in words if is_address(word)]
+    units = address_units([*positional_addresses, *addresses], interface)
     if len(services) > 1:
         _invalid("specify one service, or a target that groups several. Quote a check's command")
     if services:
@@ -77,68 +98,122 @@ def for_units(
 
 
 def address_units(texts: Sequence[str], interface: str | None) -> tuple[str, ...]:
-    units = tuple(sorted({_address_unit(each, interface) for each in texts}))
-    if len(set(map(ip_of, units))) < len(units):
+    """Return the sorted names of the raftd-address@ services for the addresses in `texts`.
+    `interface` applies to each address that does not name its own."""
+    units = {_address_unit(text, interface) for text in texts}
+    ips = {ip_of(unit) for unit in units}
+    if len(ips) < len(units):
         _invalid("an address is given twice, with different prefix lengths or interfaces: keep one")
     if interface is not None and not units:
         _invalid("--interface applies to floating addresses: also specify --address")
-    return units
+    return tuple(sorted(units))
 
 
 def flat(table: Mapping[str, Any]) -> dict[str, Any]:
-    """Return all settings of a file, including those of its [check] section."""
-    return {key: table[key] for key in table if key != "check"} | dict(table.get("check", {}))
+    """Return all settings of a file in one dictionary, including those of its [check] section."""
+    values = dict(table)
+    check = values.pop("check", {})
+    values.update(check)
+    return values
 
 
 def with_settings(request: Request, options: Mapping[str, Any]) -> Request:
-    """Apply the command's options to the request's settings. None means that one is omitted."""
-    given = {key: _value(key, options[key]) for key in OPTIONS if options.get(key) is not None}
-    for name, keys in (("notify", ["notify"]), ("check", [*settings.KINDS, "exclusive", "grace"])):
-        if options.get(f"no_{name}"):
-            for key in given.keys() & keys:
-                _invalid(f"{OPTIONS[key]} contradicts --no-{name}: omit one of them")
-            given |= dict.fromkeys(keys, False)
-    old = flat(request.table)
-    if given.keys() & settings.KINDS:
-        old |= dict.fromkeys(settings.KINDS, False)
-    values = {key: each for key, each in (old | given).items() if each is not False}
+    """Apply the command's options to the request's settings, and validate the result. An option
+    that is None or missing leaves its setting unchanged."""
+    given = _given_values(options)
+    values = flat(request.table)
+    if any(kind in given for kind in settings.KINDS):  # A new check replaces a check of any kind.
+        for kind in settings.KINDS:
+            values.pop(kind, None)
+    values.update(given)
+    values = {key: value for key, value in values.items() if value is not False}
+
     table = {key: values[key] for key in settings.NAMES if key in values}
-    check = {key: values[key] for key in settings.KINDS if key in values}
-    if len(check) > 1 or (not check and values.keys() & {"exclusive", "grace"}):
-        _invalid("specify exactly one of --check, --check-tcp and --check-command")
-    if check:
-        if request.is_group or ip_of(request.unit):
-            check |= {"interval": "1s", "failures": 2}
-            check |= {"exclusive": True} if "exclusive" in values else {"required": False}
-        elif "exclusive" in values:  # the check must choose the host before the service starts
-            check |= {"exclusive": True, "standby": True}
-        table["check"] = check | ({"grace": values["grace"]} if "grace" in values else {})
+    if check := _check_section(request, values):
+        table["check"] = check
     try:
         settings.from_table(table)
     except ValueError as error:
-        named = re.sub(r"\b(ttl|stop_time|grace)\b|^\w+", _as_option, str(error))
-        _invalid(named.replace("fence = true", "--fence"))
+        _invalid(_in_terms_of_options(str(error)))
     return request._replace(table=table, given=tuple(given))
 
 
-def _as_option(word: re.Match[str]) -> str:
-    return OPTIONS.get(word[0], word[0])
+def _given_values(options: Mapping[str, Any]) -> dict[str, str | bool]:
+    """Return the value of each setting that an option changes. False removes the setting."""
+    given = {}
+    for key in OPTIONS:
+        if options.get(key) is not None:
+            given[key] = _value(key, options[key])
+    for name, cleared_keys in _CLEARED_BY.items():
+        if not options.get(f"no_{name}"):
+            continue
+        if contradicted := given.keys() & cleared_keys:
+            _invalid(f"{OPTIONS[contradicted.pop()]} contradicts --no-{name}: omit one of them")
+        for key in cleared_keys:
+            given[key] = False
+    return given
+
+
+def _check_section(request: Request, values: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the [check] section for the settings in `values`, or an empty one without a check.
+    The section also gets the settings that suit the kind of set, and that have no option."""
+    check = {kind: values[kind] for kind in settings.KINDS if kind in values}
+    is_exclusive = "exclusive" in values
+    needs_check = is_exclusive or "grace" in values
+    if not check and not needs_check:
+        return {}
+    if len(check) != 1:
+        _invalid("specify exactly one of --check, --check-tcp and --check-command")
+    if request.is_group or ip_of(request.unit):
+        # The check of an address is faster than the default. Unless it is exclusive, it only
+        # chooses between hosts, so that the address stays up if the check fails on all of them.
+        check["interval"] = "1s"
+        check["failures"] = 2
+        if is_exclusive:
+            check["exclusive"] = True
+        else:
+            check["required"] = False
+    elif is_exclusive:
+        check["exclusive"] = True
+        check["standby"] = True  # The check must choose the host before the service starts.
+    if "grace" in values:
+        check["grace"] = values["grace"]
+    return check
+
+
+def _in_terms_of_options(message: str) -> str:
+    """Replace the names of settings in an error about the settings file with their options."""
+
+    def option_for(word: re.Match[str]) -> str:
+        return OPTIONS.get(word[0], word[0])
+
+    # Names such as "command" are also ordinary words, so they are replaced only at the beginning.
+    message = re.sub(r"\b(ttl|stop_time|grace)\b|^\w+", option_for, message)
+    return message.replace("fence = true", "--fence")
 
 
 def _value(key: str, value: str | bool) -> str | bool:
-    """Return an option's value for the settings file, or False for the default."""
+    """Return an option's value for the settings file, or False if the setting is to be removed.
+    A duration is converted to seconds, as in "90s"."""
     if isinstance(value, bool):
         return value
-    if len(value) > _MAX_TEXT_LENGTH or re.search("[\ud800-\udfff]", value):
+    # Python decodes the bytes of an argument that are not valid UTF-8 as surrogates.
+    is_utf8 = re.search("[\ud800-\udfff]", value) is None
+    if len(value) > _MAX_TEXT_LENGTH or not is_utf8:
         _invalid(f"{OPTIONS[key]} must be UTF-8 text of at most {_MAX_TEXT_LENGTH} characters")
-    if key in _TIMES:
-        with suppress(ValueError):  # the validation of the whole file reports it
-            return value != "default" and f"{round(quantities.duration_s(value), 3):.12g}s"
+    if key not in _TIMES:
+        return value
+    if value == "default":
+        return False
+    with suppress(ValueError):  # The validation of the whole file reports an invalid duration.
+        seconds = round(quantities.duration_s(value), 3)
+        return f"{seconds:.12g}s"
     return value
 
 
 def with_disks(request: Request, names: Collection[str], known: Collection[str]) -> Request:
-    """Add replicated disks to a request. `known` are the names of the cluster's disks."""
+    """Add this host's copies of the replicated disks `names` to a request. `known` are the names of
+    the cluster's disks."""
     if request.is_group or ip_of(request.unit):
         _invalid("--disk applies to a service: specify the service that uses the disk")
     if unknown := set(names) - set(known):
@@ -148,13 +223,18 @@ def with_disks(request: Request, names: Collection[str], known: Collection[str])
 
 
 def is_address(word: str) -> bool:
-    """Return whether the word is meant as an address, even a mistyped one."""
-    pattern = rf"{ADDRESS}|(\d+\.[\d.]+|[\da-fA-F]*:[\da-fA-F:.]*)($|[-/%])"
-    return re.match(pattern, word) is not None
+    """Return whether the word is meant as an address, even a mistyped one, or names its unit."""
+    if word.startswith(ADDRESS):
+        return True
+    like_ipv4 = r"\d+\.[\d.]+"
+    like_ipv6 = r"[\da-fA-F]*:[\da-fA-F:.]*"
+    end_of_ip = r"$|[-/%]"
+    return re.match(f"({like_ipv4}|{like_ipv6})({end_of_ip})", word) is not None
 
 
 def unit_name(word: str) -> str:
-    """Return the full name of a service or target."""
+    """Return the full name of a service or target. Raises Failure for a name that is invalid, has
+    another type, or belongs to raftd itself."""
     if word.endswith((".socket", ".path", ".mount", ".automount", ".slice")):
         _invalid(f"{word} is not a service: specify the service that uses it")
     if word.startswith(("raftd-elect@", "raftd-fence@", "raftd-replica@", "raftd-nodes")):
@@ -164,17 +244,23 @@ def unit_name(word: str) -> str:
     return elected_name(word)
 
 
-def address_parts(word: str) -> tuple[str, str, str]:
-    """Split an address or its unit name into the canonical IP, the length and the interface."""
+def address_parts(word: str) -> AddressParts:
+    """Split an address such as 192.0.2.10/24/eth1, or the name of its raftd-address@ service."""
     if word.startswith(ADDRESS):
-        word = unescaped(f"{word.removeprefix(ADDRESS).removesuffix('.service')}.service")
-    text, length, interface, *_ = *re.split("[-/]", word, maxsplit=2), "", ""
-    if "%" in text:
+        instance = word.removeprefix(ADDRESS).removesuffix(".service")
+        word = unescaped(f"{instance}.service")
+    fields = re.split("[-/]", word, maxsplit=2)
+    while len(fields) < 3:
+        fields.append("")
+    ip_text, length, interface = fields
+    if "%" in ip_text:
         _invalid(f"{word}: specify the interface with --interface instead of %")
     try:
-        return str(ipaddress.ip_address(text)), length, interface.replace("/", "-")
+        ip = ipaddress.ip_address(ip_text)
     except ValueError:
         _invalid(f"{word!r} is not an IP address: use a form such as 192.0.2.10/24")
+    # `unescaped` turns each dash into a slash, including those in a name such as br-lan.
+    return AddressParts(str(ip), length, interface.replace("/", "-"))
 
 
 def wanted_by(unit: str) -> Wanted:
@@ -186,23 +272,34 @@ def wanted_by(unit: str) -> Wanted:
 
 
 def _address_unit(word: str, default_interface: str | None) -> str:
+    """Validate an address, and return the canonical name of its raftd-address@ service."""
     ip, length, own_interface = address_parts(word)
     try:
-        instance = f"{ip}-{ipaddress.ip_interface(f'{ip}/{length}').network.prefixlen}"
+        network = ipaddress.ip_interface(f"{ip}/{length}").network
     except ValueError:
-        example = f"{ip}/{64 if ':' in ip else 24}"
+        example = f"{ip}/64" if ":" in ip else f"{ip}/24"
         _invalid(f"{word} needs the prefix length of its network, as in {example}")
-    if (interface := own_interface or default_interface) is not None:
-        if not interface.isprintable() or not re.fullmatch(r"[^\s/:$\\]+", interface):
-            _invalid(f"{interface!r} cannot be used as an interface name: see `ip link`")
-        # Escape like systemd-escape, but keep dashes to match manually configured units.
-        unsafe = rb"[^\w.-]|\.(?=(?:service|target|timer)$)"
-        instance += (
-            "-" + re.sub(unsafe, lambda m: b"\\x%02x" % m[0][0], interface.encode()).decode()
-        )
-    wanted_by(unit := unit_name(f"{ADDRESS}{instance}.service"))
+    instance = f"{ip}-{network.prefixlen}"
+    interface = own_interface or default_interface
+    if interface is not None:
+        instance += f"-{_escaped_interface(interface)}"
+    unit = unit_name(f"{ADDRESS}{instance}.service")
+    wanted_by(unit)  # This fails for an address that its process would reject.
     return unit
 
 
+def _escaped_interface(interface: str) -> str:
+    """Validate the name of an interface, and escape it for a unit's name. Unlike systemd-escape,
+    this keeps dashes, so that the name matches that of a manually configured unit."""
+    if not interface.isprintable() or not re.fullmatch(r"[^\s/:$\\]+", interface):
+        _invalid(f"{interface!r} cannot be used as an interface name: see `ip link`")
+
+    def escape(match: re.Match[bytes]) -> bytes:
+        return b"\\x%02x" % ord(match[0])
+
+    return re.sub(_UNSAFE_IN_INSTANCE, escape, interface.encode()).decode()
+
+
 def _invalid(message: str) -> NoReturn:
+    """Raise the Failure for an invalid command line."""
     raise Failure(message, ExitCode.USAGE) from None

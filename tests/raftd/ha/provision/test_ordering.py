@@ -7,7 +7,7 @@ from itertools import combinations, pairwise
 import pytest
 
 from raftd.ha.base.failure import Failure
-from raftd.ha.provision import ordering, plan
+from raftd.ha.provision import directives, ordering, plan
 from tests.raftd.ha.provision.setups import MOUNT, PART, WRAPPER
 from tests.raftd.ha.unit_graph import APP, IP, graph
 
@@ -66,17 +66,17 @@ def has_cycle(pairs):
     return False
 
 
-def test_only_dependencies_that_close_a_cycle_are_omitted_even_if_systemd_has_loaded_them(own):
+def test_only_dependencies_that_close_a_cycle_are_omitted_even_if_systemd_has_loaded_them():
     parts = [f"{each}.service" for each in "abcd"]
-    files = {own.drop_in(each): BOTH for each in parts}
+    drop_ins = {part: directives.parse(BOTH) for part in parts}
     wanted = [(first, part) for first in LINES for part in parts]
     for choose in map(random.Random, range(200)):
         names = choose.sample([*parts, *LINES, "x.target", "y.target"], 8)
         pairs = [p for p in combinations(names, 2) if choose.random() < 0.3 and p not in wanted]
-        result = ordering.without_cycles(APP, ordered(pairs, *PULLS, early=parts), files)
-        kept = [(a, b) for a, b in wanted if LINES[a] in result[own.drop_in(b)]]
+        result = ordering.without_cycles(APP, ordered(pairs, *PULLS, early=parts), drop_ins)
+        kept = [(a, b) for a, b in wanted if LINES[a] in directives.render(result[b])]
         assert not has_cycle(pairs + kept)
         assert all(has_cycle([*pairs, *kept, each]) for each in wanted if each not in kept)
         for loaded in (kept, wanted):
             units = ordered(pairs + loaded, *PULLS, early=parts)
-            assert ordering.without_cycles(APP, units, files) == result
+            assert ordering.without_cycles(APP, units, drop_ins) == result
