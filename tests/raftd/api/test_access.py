@@ -2,10 +2,8 @@
 
 import inspect
 import re
-from contextlib import asynccontextmanager
 from pathlib import Path
 
-import msgspec
 import pytest
 
 from raftd import errors
@@ -31,36 +29,9 @@ from raftd.state_machine.kv.commands import (
 from raftd.state_machine.kv.locks import key_of
 from raftd.state_machine.state_machine import decode_command as decode_entry
 from raftd.varlink.handlers import Handlers
-from tests.raftd.node.cluster import running, until
+from tests.raftd.api.callers import MEMBER, REMOTE, ROOT, code_of, serving, take
 from tests.raftd.varlink.fake_node import FakeNode
 from tests.support.paths import REPOSITORY
-
-ROOT = {"caller": Caller(0), "timeout": 5}
-MEMBER = {"caller": Caller(4242), "timeout": 5}
-REMOTE = {"caller": Caller.remote("patroni"), "timeout": 5}
-
-
-@asynccontextmanager
-async def serving(directory, level=features.RELEASE_0_2):
-    """The Api of a node, and the node. Below the newest level, one member has the older release."""
-    async with running(directory, started=("n1", "n2")) as cluster:
-        cluster.settings = msgspec.structs.replace(cluster.settings, feature_level=level)
-        await cluster.start("n3")
-        node = cluster["n1"].node
-        await until(lambda: node.feature_level == level)
-        yield Api(node, reload=bool), node
-
-
-async def take(api, who, lock=b"backup"):
-    lease = (await api.leases.grant(60_000, **who)).id
-    await api.store.put(key_of(lock, lease), b"", lease, **who)
-    return lease, key_of(lock, lease)
-
-
-async def code_of(call):
-    with pytest.raises(errors.CallFailed) as raised:
-        await call
-    return raised.value.code
 
 
 def test_protocols_make_no_call_without_a_caller():

@@ -6,7 +6,7 @@ import trio
 from raftd.api.kv.store import Store
 from raftd.api.leases.leases import Leases
 from tests.raftd.api.elected import ROOT, TTL, elected, now
-from tests.raftd.api.test_idle import record
+from tests.raftd.api.recording import record
 from tests.raftd.node.cluster import Port, running
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")

@@ -14,7 +14,7 @@ from raftd.api.leases.sessions import Session
 from raftd.state_machine import pace
 from raftd.state_machine.kv.commands import DeletePrefix, Get, Put, Txn
 from raftd.state_machine.kv.queries import History, decode_query
-from tests.raftd.api.test_access import MEMBER, ROOT, code_of, serving
+from tests.raftd.api.callers import MEMBER, ROOT, code_of, serving
 from tests.raftd.node.cluster import Held, running, until
 
 

@@ -13,7 +13,7 @@ from raftd.node.requests.lease_times import GRACE
 from raftd.raft.changes import DemoteMember
 from raftd.wire.client_messages import SessionsRequest
 from tests.raftd.api.elected import ROOT, TTL, elected, now
-from tests.raftd.api.test_leases import exists, leases_of
+from tests.raftd.api.leasing import exists, leases_of
 from tests.raftd.node.cluster import running
 from tests.raftd.node.faults import hold
 

@@ -5,9 +5,7 @@ import random
 import pytest
 import trio
 
-from raftd import __version__
 from raftd.api.api import Api
-from raftd.api.base.access import DAEMON
 from raftd.api.kv.store import Store
 from raftd.errors import NoQuorum
 from raftd.node.admin import clocks
@@ -22,16 +20,14 @@ from raftd.workloads.agents import (
     STOPPING,
     UNFENCED,
     WAITING,
-    Report,
 )
 from raftd.workloads.services import Move
 from raftd.workloads.status import Status
-from tests.raftd.api.test_findings import found, later
+from tests.raftd.api.agent_keys import ROOT, UNIT, Agent, of_the_unit
+from tests.raftd.api.findings import found, later
 from tests.raftd.node.cluster import running
 
 pytestmark = pytest.mark.usefixtures("free_mib")
-ROOT = {"caller": DAEMON, "timeout": 5}
-UNIT, SET = "app.service", ("app.service", "srv.mount")
 NEXT = {
     CLAIMING: (STARTING,),
     STARTING: (RUNNING, RUNNING, STARTING, STOPPING),
@@ -39,33 +35,6 @@ NEXT = {
     RESTARTING: (RUNNING, STOPPING),
     STOPPING: (STOPPING, WAITING, WAITING),
 }
-
-
-class Agent:
-    def __init__(self, host):
-        self.api, self.lease = Api(host.node, reload=bool), 0
-
-    async def join(self, state=Status.WAITS):
-        if self.lease:
-            await self.api.leases.revoke(self.lease, **ROOT)
-        self.lease = (await self.api.leases.grant(86_400_000, **ROOT)).id
-        await self.say(state)
-        return self
-
-    async def say(self, state):
-        await self._put(keys.place_of(UNIT, self.lease), state)
-
-    async def report(self, phase, units=SET, version=__version__, **fields):
-        value = agents.encode(Report(phase, units, version=version, **fields))
-        await self._put(keys.report_of(UNIT, self.lease), value)
-
-    async def _put(self, key, value):
-        await self.api.store.put(key.encode(), value.encode(), self.lease, **ROOT)
-
-
-async def of_the_unit(host):
-    await trio.sleep(0.2)
-    return {code: each for (code, subject), each in (await found(host)).items() if subject == UNIT}
 
 
 @pytest.mark.parametrize("seed", range(2))

@@ -9,33 +9,18 @@ import msgspec
 import pytest
 import trio
 
-from raftd.api.api import Api
-from raftd.api.base.access import DAEMON
 from raftd.findings import CODES
 from raftd.node.admin.status import Status
 from raftd.node.diagnosis import host as files
 from raftd.storage.disk import DiskFull
 from raftd.wire.client_messages import ReportRequest
+from tests.raftd.api.findings import found, health, later
 from tests.raftd.node.cluster import running
 from tests.raftd.node.faults import failing
 from tests.support.paths import REPOSITORY
 
 pytestmark = pytest.mark.usefixtures("free_mib")
 TIGHT = ("no-tolerance", "cluster")
-
-
-def health(host):
-    return Api(host.node, reload=bool).health
-
-
-def later(cluster, seconds):
-    for host in cluster.hosts.values():
-        host.clock_error += seconds
-
-
-async def found(host):
-    status = await health(host).status(caller=DAEMON)
-    return {(each.code, each.subject): each for each in status.findings}
 
 
 @pytest.mark.parametrize("count", [1, 2, 3])

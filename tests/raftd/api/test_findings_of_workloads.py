@@ -14,7 +14,7 @@ from raftd.state_machine.kv.locks import key_of
 from raftd.workloads import keys, reboots
 from raftd.workloads.keys import SERVICES
 from raftd.workloads.status import Status
-from tests.raftd.api.test_findings import found, health, later
+from tests.raftd.api.findings import found, health, later
 from tests.raftd.node.cluster import NOON, running
 
 pytestmark = pytest.mark.usefixtures("free_mib")

@@ -12,7 +12,8 @@ from raftd.node.peers.peers import Peers
 from raftd.node.sessions.renewals import Renewals
 from raftd.raft.state import Settings
 from raftd.scheduler.scheduler import Scheduler
-from tests.raftd.api.elected import Agent, now
+from tests.raftd.api.elected import Agent
+from tests.raftd.api.recording import record
 from tests.raftd.node.cluster import running
 
 pytestmark = [pytest.mark.usefixtures("autojump_clock"), pytest.mark.long]
@@ -28,18 +29,6 @@ async def idle(directory):
         await trio.sleep(3)
         yield cluster
         nursery.cancel_scope.cancel()
-
-
-def record(monkeypatch, owner, method):
-    """Return a list that receives the time and the arguments of each call of the method."""
-    calls, original = [], getattr(owner, method)
-
-    def recording(*args, **options):
-        calls.append((now(), *args))
-        return original(*args, **options)
-
-    monkeypatch.setattr(owner, method, recording)
-    return calls
 
 
 async def test_the_messages_of_an_idle_cluster(tmp_path, monkeypatch):

@@ -4,7 +4,7 @@ import pytest
 
 from raftd.workloads.agents import RESTARTING, RUNNING, WAITING
 from raftd.workloads.status import Status
-from tests.raftd.api.test_evidence import Agent, of_the_unit
+from tests.raftd.api.agent_keys import Agent, of_the_unit
 from tests.raftd.node.cluster import running
 
 pytestmark = pytest.mark.usefixtures("free_mib")

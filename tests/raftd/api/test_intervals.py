@@ -22,7 +22,7 @@ from raftd.state_machine.kv.commands import (
     Transaction,
     Txn,
 )
-from tests.raftd.api.test_access import MEMBER, REMOTE, ROOT, code_of, serving, take
+from tests.raftd.api.callers import MEMBER, REMOTE, ROOT, code_of, serving, take
 from tests.raftd.node.cluster import running, until
 
 ALL = b"\0", b"\0"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
 
@@ -14,34 +13,21 @@ from trio.testing import MockClock
 
 from raftd import errors
 from raftd.api.base.access import Caller
-from raftd.api.kv.store import Store
 from raftd.api.leases import renewer
-from raftd.api.leases.leases import SESSION_TTL_MS, Leases
+from raftd.api.leases.leases import SESSION_TTL_MS
 from raftd.api.leases.sessions import LeaseValidity, Session
 from raftd.node.peers.peers import AnyMessage
-from raftd.raft.state import Settings
 from raftd.scheduler.future import Future
 from raftd.wire.client_messages import KeepAliveRequest, KeepAliveResponse
-from tests.raftd.node.cluster import Host, Weather, running, until
+from tests.raftd.api.leasing import CALM, USER, exists, leases_of
+from tests.raftd.node.cluster import Weather, running, until
 from tests.raftd.node.faults import hold
 
 TTL = SESSION_TTL_MS / 1000
 MOST = TTL * 1.01 + 4.0
 """Seconds after which a lease that nobody keeps alive has ended in a healthy cluster."""
-CALM = Settings(heartbeat_interval=0.4)
-USER = 7
 SLOW = 0.2
 """Seconds that a message takes to the leader, from there to the others, and back."""
-
-
-def leases_of(host: Host, boot_clock: Callable[[], float] = trio.current_time) -> Leases:
-    return Leases(host.node, Store(host.node), boot_clock)
-
-
-async def exists(host: Host, lease: int) -> bool:
-    return lease in [
-        each.id for each in await leases_of(host).list(stale=False, caller=Caller(0), timeout=5)
-    ]
 
 
 def is_keep_alive(message: AnyMessage) -> bool:

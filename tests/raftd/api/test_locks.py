@@ -25,7 +25,7 @@ from raftd.api.leases.sessions import Session
 from raftd.scheduler.future import Future
 from raftd.state_machine.kv.commands import Compare, Put, Txn
 from raftd.state_machine.kv.queries import Query, Queue
-from tests.raftd.api.test_leases import CALM, USER, exists, leases_of
+from tests.raftd.api.leasing import CALM, USER, exists, leases_of
 from tests.raftd.node.cluster import Host, running, until
 
 LOCK = b"jobs/backup"

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from raftd.api.api import Api
 from raftd.api.base.access import DAEMON
 from raftd.findings import CODES, CRITICAL, WARNING, finding, ordered
-from tests.raftd.api.test_findings import found, health, later
+from tests.raftd.api.findings import found, health, later
 from tests.raftd.node.cluster import running
 
 pytestmark = pytest.mark.usefixtures("free_mib")

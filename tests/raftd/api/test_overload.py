@@ -11,7 +11,7 @@ from raftd.api.base.access import Caller
 from raftd.errors import Busy
 from raftd.state_machine.kv.commands import Assign, Condition, Get, Select, Transaction, Txn
 from raftd.state_machine.kv.queries import Following, decode_query
-from tests.raftd.api.test_access import MEMBER, ROOT
+from tests.raftd.api.callers import MEMBER, ROOT
 from tests.raftd.node.cluster import running
 
 PAGE = Select(b"slow/", b"slow0", 1)

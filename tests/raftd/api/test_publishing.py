@@ -5,7 +5,7 @@ import trio
 from raftd.api.auth.publishing import POLL_INTERVAL, publish_node
 from raftd.api.base.access import DAEMON
 from raftd.api.kv.store import Store
-from tests.raftd.api.test_leases import CALM
+from tests.raftd.api.leasing import CALM
 from tests.raftd.node.cluster import running
 
 AS_DAEMON = {"caller": DAEMON, "timeout": 5}

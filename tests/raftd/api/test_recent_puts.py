@@ -10,7 +10,7 @@ from raftd.api.kv.store import Store
 from raftd.api.kv.watches import Watches
 from raftd.state_machine.kv.commands import Put, Txn
 from tests.raftd.api.elected import ROOT, elected
-from tests.raftd.api.test_idle import record
+from tests.raftd.api.recording import record
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 CALL = {"caller": ROOT, "timeout": 5}

@@ -10,8 +10,8 @@ from raftd.api.auth.publishing import publish_node
 from raftd.raft.changes import AddMember, DemoteMember, RemoveMember
 from raftd.workloads.agents import RUNNING
 from raftd.workloads.status import Status
-from tests.raftd.api.test_evidence import ROOT, UNIT, Agent, of_the_unit
-from tests.raftd.api.test_findings import found
+from tests.raftd.api.agent_keys import ROOT, UNIT, Agent, of_the_unit
+from tests.raftd.api.findings import found
 from tests.raftd.node.cluster import running
 from tests.raftd.node.membership import change
 

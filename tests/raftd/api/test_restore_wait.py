@@ -14,9 +14,9 @@ from raftd.state_machine.kv import leases
 from raftd.state_machine.sqlite import SqliteState
 from raftd.storage.files import REAL_FILES
 from raftd.workloads import keys
+from tests.raftd.api.agent_keys import UNIT, of_the_unit
 from tests.raftd.api.elected import ROOT
-from tests.raftd.api.test_evidence import UNIT, of_the_unit
-from tests.raftd.api.test_leases import leases_of
+from tests.raftd.api.leasing import leases_of
 from tests.raftd.node.cluster import CLUSTER_ID, running, until
 
 FIRST = 10**13

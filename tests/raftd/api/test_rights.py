@@ -18,7 +18,7 @@ from raftd.state_machine.kv.commands import (
     Transaction,
 )
 from raftd.state_machine.kv.writers import IMPORTED
-from tests.raftd.api.test_access import MEMBER, REMOTE, ROOT, code_of, serving, take
+from tests.raftd.api.callers import MEMBER, REMOTE, ROOT, code_of, serving, take
 
 
 def client(name, rights):

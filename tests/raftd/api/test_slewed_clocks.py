@@ -4,7 +4,7 @@ import trio
 
 from raftd.api.base.access import Caller
 from raftd.api.leases.sessions import LeaseValidity, Session
-from tests.raftd.api.test_leases import leases_of
+from tests.raftd.api.leasing import leases_of
 from tests.raftd.node.cluster import running
 
 

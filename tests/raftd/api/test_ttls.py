@@ -8,7 +8,7 @@ from raftd.api.base.access import Caller
 from raftd.api.leases import ttls
 from raftd.errors import Invalid
 from raftd.ha.base.margins import Margins
-from tests.raftd.api.test_leases import CALM, USER, leases_of
+from tests.raftd.api.leasing import CALM, USER, leases_of
 from tests.raftd.node.cluster import running
 
 

@@ -9,7 +9,7 @@ from raftd.api.api import Api
 from raftd.api.base.access import DAEMON
 from raftd.workloads import keys, services
 from raftd.workloads.services import Move
-from tests.raftd.api.test_findings import health
+from tests.raftd.api.findings import health
 from tests.raftd.node.cluster import running
 
 pytestmark = pytest.mark.usefixtures("free_mib")

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from raftd.node.admin.clocks import agreed_time_ms
-from tests.raftd.api.test_findings import found
+from tests.raftd.api.findings import found
 from tests.raftd.node.cluster import NOON, running
 
 pytestmark = pytest.mark.usefixtures("free_mib")

@@ -13,10 +13,11 @@ import pytest
 from anyio.from_thread import BlockingPortal, start_blocking_portal
 
 from raftd.client import AsyncClient, AsyncLease, AsyncSession, Client, leases
+from tests.raftd.client.leasing import clock
 from tests.raftd.varlink.conftest import live_path, node
 from tests.support.fake_daemon import FakeDaemon
 
-__all__ = ["live_path", "node"]
+__all__ = ["clock", "live_path", "node"]
 
 MakeClient = Callable[..., Client]
 

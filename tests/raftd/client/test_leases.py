@@ -4,42 +4,16 @@ from __future__ import annotations
 
 import os
 import threading
-from typing import Any
 
 import pytest
 
 from raftd.client import Client, LeaseLost, Put, Refused, SessionLost, leases
 from tests.raftd.client.answers import base64
+from tests.raftd.client.leasing import Clock, asked, held
 from tests.support.fake_daemon import Error, FakeDaemon, Stream
 
 WRITTEN = {"revision": 9, "existed": False}
 LOST = Error("io.raftd.Leases.Lost", {"lease": 8, "reason": "it has ended, or was revoked"})
-
-
-class Clock:
-    """CLOCK_BOOTTIME."""
-
-    def __init__(self) -> None:
-        self.now = 1000.0
-
-
-@pytest.fixture
-def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
-    clock = Clock()
-    monkeypatch.setattr(leases, "boot_time", lambda: clock.now)
-    return clock
-
-
-def held(until: float, ttl: float = 15, lease: int = 8) -> dict[str, Any]:
-    return {"lease": lease, "ttl_ms": int(ttl * 1000), "until_ms": int(until * 1000)}
-
-
-def asked(daemon: FakeDaemon, method: str) -> list[dict[str, Any]]:
-    """Without the time limits."""
-    return [
-        {name: value for name, value in call.items() if name != "timeout_ms"}
-        for call in daemon.asked(method)
-    ]
 
 
 def test_a_lease_lasts_until_a_time(client: Client, daemon: FakeDaemon, clock: Clock) -> None:

@@ -8,10 +8,8 @@ import pytest
 
 from raftd.client import Client, Compare, NoQuorum, Refused, SessionLost, TimedOut
 from tests.raftd.client.answers import base64
-from tests.raftd.client.test_leases import Clock, clock, held
+from tests.raftd.client.leasing import Clock, held
 from tests.support.fake_daemon import Error, FakeDaemon, Stream
-
-__all__ = ["clock"]
 
 
 @pytest.fixture(autouse=True)

@@ -5,7 +5,7 @@ import math
 import pytest
 
 from raftd.client import SessionLost, leases
-from tests.raftd.client.test_leases import asked, held
+from tests.raftd.client.leasing import asked, held
 from tests.support.fake_daemon import Stream
 
 

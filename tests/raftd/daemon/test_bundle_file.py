@@ -11,7 +11,7 @@ from raftd.api.api import Api
 from raftd.api.auth.client_list import Port
 from raftd.daemon.bundle_file import HUNG_S, BundleFile
 from raftd.workloads import keys
-from tests.raftd.api.test_findings import found
+from tests.raftd.api.findings import causes
 from tests.raftd.node.cluster import Held, running
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
@@ -36,11 +36,6 @@ async def publish(cluster, name, authority):
     await leader.put(keys.ETCD_MEMBERS + name, f"{member:x} https://{name}:2379")
     await leader.put(keys.ETCD_PORTS + name, msgspec.json.encode(Port(member, authority)).decode())
     await trio.sleep(5)
-
-
-async def causes(host, code):
-    await trio.sleep(5)
-    return "".join(each.cause for each in (await found(host)).values() if each.code == code)
 
 
 async def test_the_file_has_the_current_members_and_is_never_empty(tmp_path, file):

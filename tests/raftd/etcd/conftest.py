@@ -1,5 +1,6 @@
 import pytest
 
+from tests.raftd.etcd.desk import desk  # noqa: F401
 from tests.raftd.etcd.virtual import served
 from tests.raftd.http.conftest import no_unexpected_failures  # noqa: F401
 

@@ -14,7 +14,7 @@ from raftd.config.urls import urls
 from raftd.errors import NotPermitted, Refused
 from raftd.http.client_tls import ClientTls
 from raftd.http.own_certificate import FILE, OwnCertificate, hosts_for
-from tests.raftd.api.test_access import MEMBER, REMOTE, ROOT, serving
+from tests.raftd.api.callers import MEMBER, REMOTE, ROOT, serving
 from tests.raftd.etcd.authority import Authority
 
 pytestmark = pytest.mark.system

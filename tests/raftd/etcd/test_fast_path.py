@@ -21,7 +21,7 @@ from raftd.http.connection import UNSENT_BYTES
 from raftd.scheduler.future import Future
 from raftd.state_machine.kv import reading, transacting
 from tests.raftd.etcd.clients import BY_NAME
-from tests.raftd.etcd.test_logins import cheap_hashes, doors  # noqa: F401
+from tests.raftd.etcd.logins import cheap_hashes, doors  # noqa: F401
 from tests.raftd.etcd.virtual import framed
 from tests.support.dice import mostly
 

@@ -9,9 +9,9 @@ import trio
 
 from raftd.errors import NoQuorum
 from raftd.etcd.methods import METHODS
-from tests.raftd.api.test_leases import CALM
+from tests.raftd.api.leasing import CALM
 from tests.raftd.etcd.clients import b64
-from tests.raftd.etcd.test_json_form import fields
+from tests.raftd.etcd.random_messages import fields
 from tests.raftd.etcd.virtual import framed, port_of
 from tests.raftd.http.wire import damaged, post
 from tests.raftd.node.cluster import running

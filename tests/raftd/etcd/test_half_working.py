@@ -11,8 +11,7 @@ from raftd.errors import Refused
 from raftd.etcd.messages import pb
 from raftd.etcd.methods import METHODS
 from raftd.raft.changes import RemoveMember
-from tests.raftd.etcd.test_watch import PROGRESS, create
-from tests.raftd.etcd.virtual import GRPC, framed, port_of
+from tests.raftd.etcd.virtual import GRPC, PROGRESS, create, framed, port_of
 from tests.raftd.node.cluster import until
 
 

@@ -14,9 +14,8 @@ from raftd.api.auth.logins import TOKENS
 from raftd.errors import Busy
 from raftd.etcd import attempts, status
 from raftd.etcd.attempts import LoginLimiter, LoginSource
-from tests.raftd.api.test_access import ROOT
-from tests.raftd.etcd import test_logins
-from tests.raftd.etcd.test_logins import doors
+from tests.raftd.api.callers import ROOT
+from tests.raftd.etcd.logins import doors
 from tests.raftd.etcd.virtual import _body
 
 pytestmark = pytest.mark.long
@@ -132,7 +131,7 @@ async def test_a_flood_of_guesses_leaves_room_for_others(autojump_clock):
 async def test_the_port_rejects_with_code_14_and_serves_recent_logins(
     autojump_clock, tmp_path, monkeypatch, checked
 ):
-    monkeypatch.setattr(test_logins, "HASHING", 0.25)
+    monkeypatch.setattr("tests.raftd.etcd.logins.HASHING", 0.25)
     async with doors(tmp_path) as (one, _):
         logins = [{"name": f"app{n}", "password": f"secret{n}"} for n in range(120)]
         for each in (RIGHT, *logins):

@@ -7,7 +7,7 @@ from raftd.api.auth.client_list import Port
 from raftd.etcd.admission import Admission
 from raftd.etcd.port_checks import INTERVAL_S
 from raftd.workloads import keys
-from tests.raftd.daemon.test_bundle_file import causes
+from tests.raftd.api.findings import causes
 
 
 async def test_single_ports_unknown_names_and_refused_logins(autojump_clock, port, monkeypatch):

@@ -13,8 +13,8 @@ from raftd.api.auth.client_list import Client
 from raftd.http.connection import Client as Connected
 from raftd.state_machine import features
 from raftd.state_machine.kv.guards import OUTDATED
-from tests.raftd.api.test_access import ROOT
-from tests.raftd.api.test_leases import CALM
+from tests.raftd.api.callers import ROOT
+from tests.raftd.api.leasing import CALM
 from tests.raftd.etcd.virtual import port_of
 from tests.raftd.node.cluster import running, until
 

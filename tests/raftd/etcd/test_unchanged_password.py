@@ -5,8 +5,8 @@ import trio
 
 from raftd.errors import Invalid
 from raftd.etcd import status
-from tests.raftd.api.test_access import ROOT
-from tests.raftd.etcd.test_logins import APP, WATCH, cheap_hashes, doors  # noqa: F401
+from tests.raftd.api.callers import ROOT
+from tests.raftd.etcd.logins import APP, WATCH, cheap_hashes, doors  # noqa: F401
 
 
 async def changes(door, password):

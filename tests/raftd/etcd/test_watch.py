@@ -7,12 +7,7 @@ import trio
 
 from raftd.etcd.json_form import from_json
 from tests.raftd.etcd.clients import b64
-
-PROGRESS = {"progress_request": {}}
-
-
-def create(key, **more):
-    return {"create_request": {"key": key, **more}}
+from tests.raftd.etcd.virtual import PROGRESS, create
 
 
 async def test_ids_are_given_and_cancelled_as_in_etcd(autojump_clock, port):

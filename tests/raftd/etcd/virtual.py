@@ -11,7 +11,7 @@ from raftd.config.etcd import Etcd
 from raftd.etcd.methods import grpc_path
 from raftd.etcd.port import Port
 from raftd.scheduler.scheduler import Scheduler
-from tests.raftd.api.test_leases import CALM
+from tests.raftd.api.leasing import CALM
 from tests.raftd.etcd.clients import BY_NAME, response_of
 from tests.raftd.http.wire import Server, Streams
 from tests.raftd.node.cluster import running
@@ -108,3 +108,12 @@ async def served(directory, settings=CALM):
         host, _ = await cluster.followers()
         async with port_of(cluster, host, directory) as port:
             yield port
+
+
+PROGRESS = {"progress_request": {}}
+"""The request for the progress of a watch stream."""
+
+
+def create(key, **more):
+    """Return the request that creates a watch."""
+    return {"create_request": {"key": key, **more}}

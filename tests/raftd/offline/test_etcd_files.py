@@ -1,6 +1,5 @@
 """The reader of etcd's snapshots returns what was written, and refuses anything else in words."""
 
-import hashlib
 import io
 import random
 import struct
@@ -10,45 +9,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftd.etcd.bbolt import write
-from raftd.etcd.messages import pb
 from raftd.offline.etcd import bbolt
 from raftd.offline.etcd.importing import EtcdSource
 from raftd.offline.founding import MAX_FIRST_INDEX
 from raftd.state_machine import copies
 from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.storage.backup import InvalidBackup
-
-PAGE = 512
-
-
-def database(buckets):
-    file = io.BytesIO()
-    write(file, buckets, PAGE)
-    return bytearray(file.getvalue())
-
-
-def sealed(data):
-    return bytes(data) + hashlib.sha256(data).digest()
-
-
-def put(revision, key, position=0, **fields):
-    fields = {"create_revision": revision, "mod_revision": revision, "version": 1, **fields}
-    name = struct.pack(">QcQ", revision, b"_", position)
-    return name, pb.KeyValue(key=key, **fields).SerializeToString()
-
-
-def deletion(revision, key):
-    return put(revision, key)[0] + b"t", pb.KeyValue(key=key).SerializeToString()
-
-
-def store(changes, leases=(), **more):
-    stored = sorted(
-        (struct.pack(">q", id_), pb.StoredLease(ID=id_, TTL=ttl).SerializeToString())
-        for id_, ttl in leases
-    )
-    buckets = {"key": changes, "lease": stored, "meta": [], **more}
-    return database({name.encode(): pairs for name, pairs in buckets.items()})
+from tests.raftd.offline.etcd_files import PAGE, database, deletion, put, sealed, store
 
 
 @given(st.integers(0, 300), st.integers(1, 2 * PAGE), st.integers(0, 3 * PAGE), st.integers())

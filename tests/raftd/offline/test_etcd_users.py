@@ -10,7 +10,7 @@ from raftd.config.urls import urls
 from raftd.etcd.messages import pb
 from raftd.offline.etcd.bbolt import Reader
 from raftd.offline.etcd.users import Users
-from tests.raftd.offline.test_etcd_files import store
+from tests.raftd.offline.etcd_files import store
 
 HASH = b"$2a$10$" + b"a" * 53
 KEYS = [bytes(each) for size in (1, 2, 3) for each in itertools.product(b"\0ab\xff", repeat=size)]

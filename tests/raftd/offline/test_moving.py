@@ -10,9 +10,9 @@ import pytest
 from raftd.offline.etcd.importing import MAX_VALUE_BYTES
 from raftd.offline.etcd.snapshot import Snapshot
 from raftd.state_machine.kv.leases import FOUNDING
+from tests.raftd.offline.etcd_files import deletion, put, sealed, store
 from tests.raftd.offline.node import MEMBERS, cluster_id, configuration, raftd
-from tests.raftd.offline.test_etcd_files import deletion, put, sealed, store
-from tests.raftd.offline.test_restore import next_command, save
+from tests.raftd.offline.restoring import next_command, save
 
 CHANGES = [
     put(2, b"a", value=b"old"),

@@ -29,14 +29,7 @@ from tests.raftd.offline.node import (
     reopen,
     value,
 )
-
-
-def recover(directory: Path) -> str:
-    """Recover and confirm. Returns what was printed."""
-    plan = plan_hash(raftd("recover", directory).stderr)
-    done = raftd("recover", directory, "--yes", plan)
-    assert done.exit_code == 0, done.output
-    return done.stdout
+from tests.raftd.offline.restoring import recover
 
 
 def test_repair_asks_before_it_removes_entries(damaged: Path) -> None:

@@ -14,8 +14,7 @@ from raftd.storage import cluster_id
 from raftd.storage.backup import Backup
 from tests.raftd.offline import node
 from tests.raftd.offline.node import configuration, raftd
-from tests.raftd.offline.test_recover import recover
-from tests.raftd.offline.test_restore import next_command, restore
+from tests.raftd.offline.restoring import next_command, recover, restore
 
 NOW_MS, HOUR_MS = 1_797_500_000_000, 3_600_000
 

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-import hashlib
-import re
-import shlex
 import subprocess
 import sys
 import time
 from pathlib import Path
 
 import pytest
-from click.testing import Result
 
 from raftd.config import places
 from raftd.config.config import load
@@ -19,12 +15,12 @@ from raftd.offline.founding import MAX_FIRST_INDEX, first_index
 from raftd.state_machine.kv.leases import FOUNDING
 from raftd.state_machine.kv.schema import last_event_id
 from raftd.state_machine.sqlite import SqliteState
-from raftd.storage import backup, cluster_id
-from raftd.storage.backup import Backup
+from raftd.storage import cluster_id
 from raftd.storage.disk import Disk
 from tests.raftd.offline import node
 from tests.raftd.offline.node import LAST, configuration, raftd
-from tests.raftd.setup.test_new_file import install_trial
+from tests.raftd.offline.restoring import next_command, restore, save
+from tests.raftd.setup.trial import install_trial
 
 OLD = {f"node{n}": f"tls+tcp://192.0.2.{n}:7001" for n in (1, 2)}
 NEW = OLD | {"node3": "tls+tcp://192.0.2.3:7001"}
@@ -41,35 +37,10 @@ def etc(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return directory
 
 
-def save(directory: Path, members: dict[str, str]) -> Path:
-    """Make a backup of an empty cluster with these members."""
-    store = SqliteState(directory / "state")
-    store.snapshot(directory / "snapshot")
-    store.close()
-    data = (directory / "snapshot").read_bytes()
-    writer = backup.Writer(directory / "backup")
-    writer.write(data)
-    digest = hashlib.sha256(data).hexdigest()
-    writer.finish(Backup("ab" * 16, 0, 1, members, "node1", "0.1.0", 1, len(data), digest))
-    return directory / "backup"
-
-
 def configure(etc: Path, name: str, members: dict[str, str], settings: str = "") -> Path:
     lines = [settings, "[members]", *(f'{each} = "{url}"' for each, url in members.items())]
     (etc / f"{name}.toml").write_text("\n".join(lines))
     return etc / f"{name}.toml"
-
-
-def restore(file: Path, *options: object) -> Result:
-    return raftd("restore", file, *options)
-
-
-def next_command(done: Result) -> list[str]:
-    """The command for the other hosts, as the first host has printed it."""
-    assert done.exit_code == 0, done.output
-    found = re.search(r"^    raftd (restore .*)$", done.stdout, re.MULTILINE)
-    assert found is not None, done.stdout
-    return shlex.split(found[1])
 
 
 @pytest.fixture

@@ -3,7 +3,7 @@
 import pytest
 
 from raftd.config import openssl
-from tests.raftd.setup.test_revocation import copied, refusal
+from tests.raftd.setup.handshakes import copied, refusal
 from tests.support.certificates import ask, make, needs_openssl
 
 pytestmark = needs_openssl

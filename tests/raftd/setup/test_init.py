@@ -17,7 +17,7 @@ from raftd.cli import cli
 from raftd.config import places
 from raftd.config.config import load
 from raftd.setup.init import _EXAMPLES as RAFTD_EXAMPLES
-from tests.raftd.setup.test_new_file import install_trial
+from tests.raftd.setup.trial import install_trial
 
 THREE = ("node1=192.0.2.11", "node2=192.0.2.12", "node3=192.0.2.13")
 LOCAL = ("--trust-network", "node1=localhost", "node2=localhost", "node3=localhost")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import tomllib
 from pathlib import Path
 
@@ -12,17 +11,7 @@ from click.testing import CliRunner, Result
 from raftd.cli import cli
 from raftd.config import places
 from raftd.setup.new_file import is_trial, with_members
-from tests.support.paths import REPOSITORY
-
-TRIAL = REPOSITORY / "etc" / "node1.toml"
-
-
-def install_trial(directory: Path) -> Path:
-    """Write the file as debian/raftd.postinst does on a new host."""
-    file = directory / "node1.toml"
-    text = f"{TRIAL.read_text()}# A comment.\n"
-    file.write_text(f"{text}# {hashlib.sha256(text.encode()).hexdigest()}\n")
-    return file
+from tests.raftd.setup.trial import install_trial
 
 
 @pytest.fixture

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shutil
 import ssl
 import subprocess
 import time
@@ -11,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.certificates import ask, client_of, make, needs_openssl
+from tests.raftd.setup.handshakes import copied, refusal
+from tests.support.certificates import ask, make, needs_openssl
 
 pytestmark = needs_openssl
 
@@ -20,40 +20,6 @@ pytestmark = needs_openssl
 def place(tmp_path: Path) -> Path:
     make(tmp_path / "tls", "node1", "node2", "node3")
     return tmp_path / "tls"
-
-
-def copied(place: Path, name: str) -> Path:
-    """Return a copy of the certificate of `name`, like one in a backup."""
-    copy = place.parent / f"{name}-{len(list(place.parent.iterdir()))}"
-    copy.mkdir()
-    for file in ("ca.pem", f"{name}.pem", f"{name}.key"):
-        shutil.copy(place / file, copy)
-    return copy
-
-
-def refusal(place: Path, own: Path, name: str) -> str | None:
-    """Return why a node with the list in `place` rejects `name` with the files in `own`, or None if
-    it does not."""
-    server = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=str(place / "ca.pem"))
-    server.load_verify_locations(place / "crl.pem")
-    server.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
-    server.verify_mode = ssl.CERT_REQUIRED
-    server.load_cert_chain(place / "node1.pem", place / "node1.key")
-    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
-    ends = [
-        client_of(own, name).wrap_bio(back, there, server_hostname="node1"),
-        server.wrap_bio(there, back, server_side=True),
-    ]
-    while ends:
-        for end in list(ends):
-            try:
-                end.do_handshake()
-            except ssl.SSLWantReadError:
-                continue
-            except ssl.SSLCertVerificationError as error:
-                return error.verify_message
-            ends.remove(end)
-    return None
 
 
 def test_only_revoked_certificates_are_refused(place: Path) -> None:
