@@ -9,7 +9,7 @@ import msgspec
 import pytest
 import trio
 
-from raftd.findings import CODES
+from raftd.findings import CODES, finding
 from raftd.node.admin.status import Status
 from raftd.node.diagnosis import host as files
 from raftd.storage.disk import DiskFull
@@ -78,6 +78,22 @@ async def test_a_voter_that_the_leader_cannot_reach_is_no_spare(autojump_clock, 
         seen = await found(other)
         assert list(seen) == [("link-down", away.name), TIGHT]
         assert seen[TIGHT].blocks_reboot
+
+
+async def test_a_blocked_link_blocks_a_reboot_although_another_node_reports_the_same(tmp_path):
+    """Neither n1 nor n2 can open a connection to n3. A status keeps only one finding for each code
+    and subject, and at n2 that must be n2's own, because only that one blocks a reboot of n2."""
+
+    async def link_to_n3_is_blocked(_is_local):
+        await trio.lowlevel.checkpoint()
+        return [finding("link-blocked", "n3", "cannot open a new connection", "nft list ruleset")]
+
+    async with running(tmp_path) as cluster:
+        await cluster.leader()
+        for name in ("n1", "n2"):
+            cluster[name].node.examination.rehearse = link_to_n3_is_blocked
+        for host in cluster.hosts.values():
+            assert (await found(host))["link-blocked", "n3"].blocks_reboot, host.name
 
 
 async def test_followers_that_cannot_reach_each_other(autojump_clock, tmp_path):
