@@ -296,3 +296,15 @@ async def test_many_sessions_are_notified_in_batches(
             await session.next()
     assert sum(told) >= 20
     assert max(told) == 4
+
+
+async def test_closing_the_old_connection_does_not_revoke_a_resumed_session(tmp_path: Path) -> None:
+    async with running(tmp_path, 1) as cluster:
+        host = await cluster.leader()
+        leases = leases_of(host)
+        async with AsyncExitStack() as new_connection:
+            async with leases.session(caller=Caller(USER), timeout=5) as session:
+                resumed = leases.session(caller=Caller(USER), timeout=5, resume=session.id)
+                await new_connection.enter_async_context(resumed)
+            await trio.sleep(0.5)
+            assert await exists(host, session.id)

@@ -70,3 +70,21 @@ async def test_a_node_follows_a_drain_from_the_time_of_a_partition(autojump_cloc
         cluster.network.heal()
         assert await values(leader, key, POLL_INTERVAL + 1) == [b""]
         assert host.node.report().drained
+
+
+async def test_a_node_that_is_behind_does_not_follow_a_withdrawn_drain_request(tmp_path):
+    async with running(tmp_path, raft=CALM) as cluster:
+        leader = await cluster.leader()
+        host, _ = await cluster.followers()
+        key = f"raftd/drained/{host.name}".encode()
+        start(host)
+        await trio.sleep(POLL_INTERVAL - 1)
+        await Store(leader.node).put(key, b"requested", **AS_DAEMON)
+        await trio.sleep(0.5)
+        assert await host.get(key.decode(), stale=True) == "requested"
+        cluster.network.isolate(host.name, cluster.names)
+        await Store(leader.node).delete(key, **AS_DAEMON)
+        await trio.sleep(1)  # the node's routine check finds the request in its own state
+        cluster.network.heal()
+        assert await values(leader, key, 2) == []
+        assert not host.node.report().drained

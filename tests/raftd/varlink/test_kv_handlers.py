@@ -254,3 +254,25 @@ async def test_compare_and_set(socket, node):
     for wrong in {}, {"absent": False}, {"expected_revision": -1}:
         assert await refused(socket, method, key=A, **wrong) == invalid("expected_revision")
     assert await refused(socket, method, key=A, expected_value=B, absent=True) == invalid("absent")
+
+
+@pytest.mark.parametrize("depth", ["outer", "nested"])
+async def test_a_transaction_whose_comparison_fails_leaves_the_key_alone(socket, node, depth):
+    await socket.call("KV.Put", key=A, value=B)
+    parameters = {"compare": [{"key": A, "absent": True}], "then": [{"put": A, "value": C}]}
+    if depth == "nested":
+        parameters = {"then": [{"txn": parameters}]}
+    await socket.call("KV.Txn", **parameters)
+    assert node.items[b"a"].value == b"b"
+
+
+@pytest.mark.parametrize(
+    "expectation",
+    [{"expected_revision": 9}, {"expected_value": C}, {"absent": True}],
+    ids=["revision", "value", "absent"],
+)
+async def test_compare_and_set_leaves_an_unexpected_key_alone(socket, node, expectation):
+    await socket.call("KV.Put", key=A, value=B)
+    error, _ = await refused(socket, "KV.CompareAndSet", key=A, value=C, **expectation)
+    assert error == "KV.CompareFailed"
+    assert node.items[b"a"].value == b"b"

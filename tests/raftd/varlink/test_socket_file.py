@@ -138,3 +138,13 @@ def test_the_socket_of_a_newer_daemon_is_not_removed(path: Path) -> None:
     first.close()
     assert connects(path)
     second.close()
+
+
+def test_closing_removes_the_file_only_if_it_is_still_the_daemons_own(path: Path) -> None:
+    first = SocketFile(path, None)
+    path.rename(path.with_suffix(".old"))
+    second = SocketFile(path, None)
+    first.close()
+    assert path.is_socket()
+    second.close()
+    assert not path.exists()
