@@ -87,7 +87,8 @@ class Cluster:
         recovery needs one. Returns the snapshot, and why it may be stale (None if it is current).
         """
         check(caller, Action.ADMINISTER)
-        needed_index, stale_reason = 0, None
+        needed_index = 0
+        stale_reason = None
         try:
             needed_index = await catch_up(self._node, timeout)
         except CallFailed as error:

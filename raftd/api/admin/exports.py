@@ -70,7 +70,8 @@ class Exports:
 
     async def _fill(self, file: _File, write: Write) -> int:
         """Write the copy and return its revision. On cancellation, the next write aborts it."""
-        core, done = self._node.core, trio.Event()
+        core = self._node.core
+        done = trio.Event()
         async with core.machine_lock:
             with trio.CancelScope(shield=True):
                 tables = await core.scheduler.in_thread(core.machine.reader)
@@ -102,7 +103,8 @@ class _File(io.FileIO):
         buffered = io.BufferedRandom(self, _BUFFER_BYTES)
         try:
             with closing(tables):
-                write(buffered, contents := Contents(tables))
+                contents = Contents(tables)
+                write(buffered, contents)
             buffered.detach()
         except (OSError, sqlite3.Error) as error:
             with suppress(OSError):

@@ -17,14 +17,20 @@ async def authorities(
     page = await store.range(PORTS, stale=stale, caller=MONITOR, timeout=timeout)
     ports = ports_in(item.value for item in page.items)
     stored = {member: port.authority.encode() for member, port in ports.items() if port.authority}
-    members = await endpoints.known_members(timeout) if stored else []
-    return dict(sorted((e.name, stored[e.id]) for e in members if e.urls and e.id in stored))
+    if not stored:
+        return {}
+    by_name = {}
+    for member in await endpoints.known_members(timeout):
+        if member.urls and member.id in stored:
+            by_name[member.name] = stored[member.id]
+    return dict(sorted(by_name.items()))
 
 
 async def findings(store: Store, endpoints: Endpoints, timeout: float) -> list[Finding]:
     """Report the members whose CA an administrator's last export lacks. Raises CallFailed."""
     key = ETCD_EXPORTED.encode()
-    if not (last := await store.get(key, stale=True, caller=MONITOR, timeout=timeout)):
+    last = await store.get(key, stale=True, caller=MONITOR, timeout=timeout)
+    if not last:
         return []
     current = await authorities(store, endpoints, timeout, stale=True)
     names = ", ".join(name for name, pem in current.items() if pem not in last.value)

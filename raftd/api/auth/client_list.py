@@ -18,7 +18,8 @@ from raftd.api.base.rights import Rights
 from raftd.state_machine.kv.writers import IMPORTED
 from raftd.workloads import keys
 
-CLIENTS, PORTS = keys.CLIENTS.encode(), keys.ETCD_PORTS.encode()
+CLIENTS = keys.CLIENTS.encode()
+PORTS = keys.ETCD_PORTS.encode()
 MAX_NAME = 64  # of a common name: RFC 5280, appendix A
 UNNAMED, PLAINTEXT = "unnamed", "plaintext@"
 """The name of a client whose certificate has no name, and the name prefix of one without TLS."""
@@ -54,7 +55,8 @@ class Client(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fie
 
     def rights(self, *, is_current: bool = True) -> Rights | None:
         """Return the client's rights, or None if it is unrestricted."""
-        read, write = sorted({*self.read, *self.write}), sorted(self.write)
+        read = sorted({*self.read, *self.write})
+        write = sorted(self.write)
         return None if self.all else Rights(tuple(read), tuple(write), is_current)
 
 

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 import trio
@@ -37,6 +38,14 @@ _CLIENTS_PER_PAUSE = 100
 _RETRY_INTERVAL = 0.2
 _RELOAD_TIMEOUT = 2.0
 """Seconds for which `authorities` waits for nodes that may just have started."""
+
+
+class _AppliedList(NamedTuple):
+    """The client list in this node's own state."""
+
+    rows: dict[bytes, Item]
+    is_current: bool
+    """Whether the node has caught up since it started, and its last read has succeeded."""
 
 
 class Clients:
@@ -73,30 +82,40 @@ class Clients:
         and therefore its tokens. Returns the new entry, the previous entry, and warnings."""
         check(caller, Action.ADMINISTER)
         _validate_name(name)
-        deadline, key = trio.current_time() + timeout, entry_key(name)
+        deadline = trio.current_time() + timeout
+        key = entry_key(name)
         rows = await self._rows(CLIENTS, stale=False, timeout=timeout)
         others = _clients_in(rows)
-        before, wanted = others.pop(name, None), client
+        before = others.pop(name, None)
+        wanted = client
         if before is not None and password is not None and client.rights() == Rights():
             client = replace(client, all=before.all, read=before.read, write=before.write)
         _validate(client)
         if client.certificates:
             self._refuse_taken(client, others)
-        hashed = await self._hash(password, before.password if before and if_changed else "")
+        reusable_hash = before.password if before and if_changed else ""
+        hashed = await self._hash(password, reusable_hash)
         client = _with_credentials(name, client, before, hashed)
-        warnings = [*_warnings(name, client, await self.ports(stale=True, timeout=timeout))]
-        stored, value = rows.get(key), client.encode()
+        ports = await self.ports(stale=True, timeout=timeout)
+        warnings = list(_warnings(name, client, ports))
+        stored = rows.get(key)
+        value = client.encode()
         revision = stored.modified if stored else 0
         # Rewriting an unchanged entry would fail the client's writes that are in progress.
         if stored is None or stored.value != value:
-            txn = Txn((Compare(key, "modified", "=", revision),), (Put(key, value),))
+            # The new entry inherits from the one that was read. If that has changed since, the
+            # write could restore credentials or rights that were just revoked.
+            is_unchanged = Compare(key, "modified", "=", revision)
+            txn = Txn((is_unchanged,), (Put(key, value),))
             left = max(0.0, deadline - trio.current_time())
             done = await self._store.txn(txn, caller=caller, timeout=left)
-            if done.failed and if_changed and (left := deadline - trio.current_time()) > 0:
-                # A playbook runs the same command on all hosts at the same time.
-                return await self.add(
-                    name, wanted, password, if_changed=True, caller=caller, timeout=left
-                )
+            if done.failed and if_changed:
+                # A playbook runs the same command on all hosts at the same time, so start again.
+                left = deadline - trio.current_time()
+                if left > 0:
+                    return await self.add(
+                        name, wanted, password, if_changed=True, caller=caller, timeout=left
+                    )
             if done.failed:
                 raise Refused(f'the client "{name}" was modified concurrently; try again')
             revision = done.revision
@@ -106,6 +125,7 @@ class Clients:
         return client, before, warnings
 
     async def _hash(self, password: str | None, reusable: str) -> str | None:
+        """Return the hash of a password. None (keep it) and "" (remove it) are returned as is."""
         if not password:
             return password
         if features.refusal(features.RELEASE_0_3, self._node.feature_level):
@@ -116,13 +136,17 @@ class Clients:
         return await self._hashing.in_thread(password_hash.make, password, reusable)
 
     def _refuse_taken(self, client: Client, others: dict[str, Client]) -> None:
+        """Raise Refused if a certificate of `client` belongs to a member or to another client."""
         remedy = "generate a new one with `raftctl clients key`"
-        members = self._node.core.state.configuration.keys
-        owners = {each: name for name, keys in members.items() for each in keys.certificates}
-        owners |= {each: name for name, other in others.items() for each in other.certificates}
-        for each in client.certificates:
-            if each in owners:
-                raise Refused(f'this certificate already belongs to "{owners[each]}"; {remedy}')
+        owners: dict[bytes, str] = {}
+        for name, member_keys in self._node.core.state.configuration.keys.items():
+            owners |= dict.fromkeys(member_keys.certificates, name)
+        for name, other in others.items():
+            owners |= dict.fromkeys(other.certificates, name)
+        for certificate in client.certificates:
+            if certificate in owners:
+                owner = owners[certificate]
+                raise Refused(f'this certificate already belongs to "{owner}"; {remedy}')
         if port_tls.is_of_peers(client.certificates, self.peers_ca):
             raise Refused(f"this certificate was issued by the members' CA; {remedy}")
 
@@ -131,11 +155,9 @@ class Clients:
         check(caller, Action.ADMINISTER)
         deadline = trio.current_time() + timeout
         done = await self._store.delete(entry_key(name), caller=caller, timeout=timeout)
-        warnings = (
-            await outdated_members(self._node, name, done.revision, deadline)
-            if done.existed
-            else []
-        )
+        warnings = []
+        if done.existed:
+            warnings = await outdated_members(self._node, name, done.revision, deadline)
         await _wait_for_ports_to_reload(deadline)
         return done.existed, warnings
 
@@ -155,10 +177,11 @@ class Clients:
         return {name: port.authority if port else "" for name, port in ports.items()}
 
     async def ports(self, *, stale: bool, timeout: float) -> dict[str, Port | None]:
+        """Return what each member has published about its etcd port, or None if nothing."""
         rows = await self._rows(PORTS, stale=stale, timeout=timeout)
         stored = client_list.ports_in(item.value for item in rows.values())
         members = await self._endpoints.members(caller=DAEMON, timeout=timeout)
-        return {each.name: stored.get(each.id) if each.urls else None for each in members}
+        return {member.name: stored.get(member.id) if member.urls else None for member in members}
 
     async def _rows(self, prefix: bytes, *, stale: bool, timeout: float) -> dict[bytes, Item]:
         rows: dict[bytes, Item] = {}
@@ -186,22 +209,26 @@ class Clients:
 
         `tell` receives the list that this node has applied, the revision of each entry, and whether
         the node has caught up since it started."""
-        caught_up, told = trio.Event(), None
+        caught_up = trio.Event()
+        told: _AppliedList | None = None
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._catch_up, caught_up)
             while True:
-                seen, is_current = self._node.applied_index, caught_up.is_set()
+                seen = self._node.applied_index
+                is_current = caught_up.is_set()
                 try:
                     rows = await self._rows(CLIENTS, stale=True, timeout=TIMEOUT)
                 except CallFailed:
-                    rows, is_current = told[0] if told else {}, False
-                if (rows, is_current) != told:
+                    rows = {} if told is None else told.rows
+                    is_current = False
+                applied = _AppliedList(rows, is_current)
+                if applied != told:
                     clients = _clients_in(rows)
                     revisions = {name: rows[entry_key(name)].modified for name in clients}
                     tell(clients, revisions, is_current)
                 if told is None:
                     task_status.started()
-                told = rows, is_current
+                told = applied
                 await trio.sleep(PAUSE * max(1, len(rows) / _CLIENTS_PER_PAUSE))
                 while is_current and self._node.applied_index == seen:
                     await self._node.core.progressed.park()
@@ -216,7 +243,8 @@ class Clients:
 
     async def publish(self, port: Port) -> None:
         """Keep this node's key up to date, until cancelled."""
-        key, is_routine = PORTS + self._node.name.encode(), False
+        key = PORTS + self._node.name.encode()
+        is_routine = False
         while True:
             with suppress(CallFailed):
                 await set_key(self._store, key, msgspec.json.encode(port), stale=is_routine)
@@ -238,9 +266,10 @@ def certificates_in(pem: str) -> tuple[bytes, ...]:
     if len(pem) > MAX_CLIENT_BYTES:
         raise Invalid(f"a client's certificates must not exceed {MAX_CLIENT_BYTES} bytes")
     try:
-        found = {each: x509.certificate(each) for each in x509.blocks(pem, "CERTIFICATE")}
-        issuers = {each.issuer for each in found.values() if each.issuer != each.subject}
-        own = tuple(der for der, each in found.items() if each.subject not in issuers)
+        parsed = {der: x509.certificate(der) for der in x509.blocks(pem, "CERTIFICATE")}
+        issuers = {fields.issuer for fields in parsed.values() if fields.issuer != fields.subject}
+        own = tuple(der for der, fields in parsed.items() if fields.subject not in issuers)
+        # OpenSSL must accept each certificate. It rejects the empty one that stands for none.
         for der in own or (b"",):
             ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_verify_locations(cadata=der)
     except (ssl.SSLError, ValueError):

@@ -73,10 +73,18 @@ class LoginQueue:
         """Estimate how many checks run before a new one of `requester`. Requesters take turns,
         and all anonymous requesters share one turn."""
         own = self._queued[requester]
-        others = [(each[0], count) for each, count in self._queued.items() if each != requester]
-        clients = [count for client, count in others if client]
-        anonymous = [count for client, count in others if not client]
-        if requester[0]:
+        clients = []
+        anonymous = []
+        for other, count in self._queued.items():
+            if other == requester:
+                continue
+            if _is_authenticated(other):
+                clients.append(count)
+            else:
+                anonymous.append(count)
+        # The new check runs in the requester's turn number `own + 1`. Until then, each other
+        # requester gets at most that many turns.
+        if _is_authenticated(requester):
             clients.append(sum(anonymous))
         else:
             own += sum(min(count, own + 1) for count in anonymous)
@@ -84,5 +92,11 @@ class LoginQueue:
 
     def _measure(self, arrived: float) -> None:
         now = trio.current_time()
-        seconds, self._last_result_at = now - max(arrived, self._last_result_at), now
+        seconds = now - max(arrived, self._last_result_at)
+        self._last_result_at = now
         self._check_seconds += _SMOOTHING * (seconds - self._check_seconds)
+
+
+def _is_authenticated(requester: Requester) -> bool:
+    client, _network = requester
+    return bool(client)

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections.abc import Iterable
 from contextlib import suppress
 from random import Random, SystemRandom
 
@@ -30,6 +31,7 @@ from raftd.node.node import Node
 from raftd.state_machine import features
 from raftd.state_machine.kv.commands import Compare, Delete, Put, Txn
 from raftd.state_machine.kv.guards import entry_key
+from raftd.state_machine.kv.queries import Item
 from raftd.workloads import keys
 
 TOKENS = keys.TOKENS.encode()
@@ -97,7 +99,9 @@ class Logins:
         """Return whether a token that this node has issued is as good as a new one.
 
         The caller has made a linearizable read, so this node's state is recent enough."""
-        login = await self.find(token.encode(), stale=True, timeout=timeout) if token else None
+        if not token:
+            return False
+        login = await self.find(token.encode(), stale=True, timeout=timeout)
         return login is not None and self._seconds_left(login) > LIFETIME / 2
 
     def remembered(self, token: bytes) -> Login | None:
@@ -127,11 +131,16 @@ class Logins:
             self._node.core.scheduler.in_task(self._renew, token, login)
 
     async def _renew(self, token: bytes, login: Login) -> None:
+        """Give a token a new lifetime, or forget the token if it was deleted from the store."""
         await self._refresh_clock()
-        key, renewed = _key_of(token), self._starting_now(login.client, login.stamp)
-        txn = Txn((Compare(key, "version", ">", 0),), (Put(key, msgspec.json.encode(renewed)),))
+        key = _key_of(token)
+        renewed = self._starting_now(login.client, login.stamp)
+        # `login` may come from the cache, so an unconditional put could recreate a deleted token.
+        exists = Compare(key, "version", ">", 0)
+        txn = Txn((exists,), (Put(key, msgspec.json.encode(renewed)),))
         try:
-            if (await self._store.txn(txn, caller=_PORT, timeout=TIMEOUT)).failed:
+            outcome = await self._store.txn(txn, caller=_PORT, timeout=TIMEOUT)
+            if outcome.failed:
                 self._remembered.pop(token, None)
             else:
                 self._remember(token, renewed)
@@ -145,7 +154,8 @@ class Logins:
 
         A token that is renewed meanwhile is left alone. Nothing changes without a majority's time.
         """
-        after, more = None, self._node.feature_level >= features.RELEASE_0_3
+        after = None
+        more = self._node.feature_level >= features.RELEASE_0_3  # lower levels have no tokens
         while more:
             page = await self._store.range(
                 TOKENS, limit=_SWEEP_BATCH, after=after, stale=True, caller=_PORT, timeout=TIMEOUT
@@ -154,19 +164,27 @@ class Logins:
                 await self._refresh_clock()
             if not self._clock.is_current:
                 return
-            changes = tuple(
-                Txn((Compare(item.key, "modified", "=", item.modified),), (change,))
-                for item in page.items
-                if (change := self._correction(item.key, item.value)) is not None
-            )
-            if changes:
-                await self._store.txn(Txn((), changes), caller=_PORT, timeout=TIMEOUT)
-            after, more = page.items[-1].key if page.items else None, page.more
+            await self._correct(page.items)
+            after = page.items[-1].key if page.items else None
+            more = page.more
         self._remembered = {
             token: login
             for token, login in self._remembered.items()
             if self._seconds_left(login) <= _LONGEST
         }
+
+    async def _correct(self, items: Iterable[Item]) -> None:
+        """Apply the corrections that these stored tokens need, in one transaction."""
+        changes = []
+        for item in items:
+            correction = self._correction(item.key, item.value)
+            if correction is not None:
+                # Any node may have renewed or deleted the token since it was read. Each token has
+                # its own condition, so that the other tokens are still corrected.
+                is_unchanged = Compare(item.key, "modified", "=", item.modified)
+                changes.append(Txn((is_unchanged,), (correction,)))
+        if changes:
+            await self._store.txn(Txn((), tuple(changes)), caller=_PORT, timeout=TIMEOUT)
 
     def _correction(self, key: bytes, value: bytes) -> Delete | Put | None:
         """Return what `sweep` has to do with a stored token, or None."""

@@ -44,8 +44,8 @@ def make(password: str, reusable: str = "") -> str:
 def matches(password: str, hashed: str) -> bool:
     """Return whether the password matches the hash. The check takes just as long without a usable
     hash, so that its timing does not reveal which names exist."""
-    found = _crypt(password, hashed if is_usable(hashed) else None)
-    return is_usable(hashed) and "\0" not in password and hmac.compare_digest(found, hashed)
+    computed = _crypt(password, hashed if is_usable(hashed) else None)
+    return is_usable(hashed) and "\0" not in password and hmac.compare_digest(computed, hashed)
 
 
 def _crypt(password: str, like: str | None) -> str:
@@ -56,9 +56,12 @@ def _crypt(password: str, like: str | None) -> str:
         salt = os.urandom(_SALT_BYTES)
         output = buffer(_WORK_BYTES)
         setting = library.crypt_gensalt_rn(b"$2b$", COST, salt, len(salt), output, len(output))
-    phrase, work = password.encode()[:MAX_BYTES], buffer(_WORK_BYTES)
-    found: bytes | None = setting and library.crypt_rn(phrase, setting, work, len(work))
-    return (found or b"").decode()
+    phrase = password.encode()[:MAX_BYTES]
+    work = buffer(_WORK_BYTES)
+    if not setting:
+        return ""
+    hashed: bytes | None = library.crypt_rn(phrase, setting, work, len(work))
+    return (hashed or b"").decode()
 
 
 @cache
@@ -66,7 +69,8 @@ def _library() -> tuple[Any, Any]:
     """Return libcrypt, whose calls release the GIL, and a function that allocates buffers."""
     import ctypes  # noqa: PLC0415 - a node without passwords does not need it
 
-    text, number = ctypes.c_char_p, ctypes.c_int
+    text = ctypes.c_char_p
+    number = ctypes.c_int
     for name in _LIBRARIES:
         try:
             library = ctypes.CDLL(name)

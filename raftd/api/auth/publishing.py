@@ -19,10 +19,12 @@ from raftd.api.kv.endpoints import MEMBERS
 from raftd.api.kv.store import Store
 from raftd.errors import CallFailed
 from raftd.node.node import Node
+from raftd.raft.configuration import Configuration
 from raftd.state_machine.kv.queries import Item
 from raftd.workloads import keys
 
-DRAINED, BOOTS = keys.DRAINED.encode(), keys.BOOTS.encode()
+DRAINED = keys.DRAINED.encode()
+BOOTS = keys.BOOTS.encode()
 TIMEOUT = 5.0
 RETRY_INTERVAL = 1.0
 POLL_INTERVAL = 10.0
@@ -34,7 +36,9 @@ async def publish_node(
 ) -> None:
     """Keep this node's keys up to date until cancelled. `boot` is None if the ID is unknown."""
     name = node.name.encode()
-    is_routine, state, swept = False, node.core.state, None
+    state = node.core.state
+    is_routine = False  # A periodic check may use a stale read.
+    swept = None  # the configuration for which this node has deleted the drains of former members
     while True:
         drained = node.core.disk.standing.drained
         try:
@@ -42,19 +46,27 @@ async def publish_node(
             await set_key(store, MEMBERS + name, urls, stale=True)
             if boot and (await _has_keys(store, keys.JOBS) or await _has_keys(store, keys.AGENTS)):
                 await set_key(store, BOOTS + name, boot, stale=False)
-            if state.leader == node.name and (members := state.configuration) != swept:
-                for item in (await store.range(DRAINED, caller=DAEMON, timeout=TIMEOUT)).items:
-                    if not members.has(item.key.removeprefix(DRAINED).decode(errors="replace")):
-                        await store.delete(item.key, caller=DAEMON, timeout=TIMEOUT)
+            members = state.configuration
+            if state.leader == node.name and members != swept:
+                await _delete_former_drains(store, members)
                 swept = members
         except CallFailed:
             await trio.sleep(RETRY_INTERVAL)
             continue
-        boot = None
+        boot = None  # it is published at most once in each run of the daemon
         with trio.move_on_after(POLL_INTERVAL) as pause:
             if drained == node.core.disk.standing.drained:
                 await node.leadership.drain_changed.park()
         is_routine = pause.cancelled_caught
+
+
+async def _delete_former_drains(store: Store, members: Configuration) -> None:
+    """Delete the drain keys of the nodes that are no longer members."""
+    page = await store.range(DRAINED, caller=DAEMON, timeout=TIMEOUT)
+    for item in page.items:
+        name = item.key.removeprefix(DRAINED).decode(errors="replace")
+        if not members.has(name):
+            await store.delete(item.key, caller=DAEMON, timeout=TIMEOUT)
 
 
 async def _publish_drain(node: Node, store: Store, *, stale: bool) -> None:
@@ -73,7 +85,8 @@ def _is_request(item: Item | None) -> bool:
 
 
 async def _has_keys(store: Store, prefix: str) -> bool:
-    return bool((await store.range(prefix.encode(), limit=1, caller=DAEMON, timeout=TIMEOUT)).items)
+    page = await store.range(prefix.encode(), limit=1, caller=DAEMON, timeout=TIMEOUT)
+    return bool(page.items)
 
 
 async def set_key(store: Store, key: bytes, value: bytes | None, *, stale: bool) -> None:

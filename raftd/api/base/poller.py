@@ -93,7 +93,8 @@ class Poller:
 
     def _begin_turn(self) -> None:
         # Schedule this first, so that the work that calls defer runs once, after all turns.
-        self._is_dispatching, self.time = True, TimeSlice()
+        self._is_dispatching = True
+        self.time = TimeSlice()
         self._scheduler.soon(self._run_turns)
 
     def wait_turn(self, source: Waiting) -> bool:
@@ -148,7 +149,8 @@ class Poller:
         finally:
             self._is_closed = True
             while self._waiting:
-                if isinstance(step := self._waiting.next(), _TaskTurn):
+                step = self._waiting.next()
+                if isinstance(step, _TaskTurn):
                     step.take_turn()
 
     def check_regularly(self, source: Source) -> None:
@@ -168,7 +170,8 @@ class Poller:
             self._left = _CALLS_PER_TURN
 
     def _run_more_turns(self) -> None:
-        self._left, self.time = _CALLS_PER_TURN, TimeSlice()
+        self._left = _CALLS_PER_TURN
+        self.time = TimeSlice()
         self._run_turns()
 
     def _check_later(self) -> None:
@@ -177,7 +180,8 @@ class Poller:
     def _check(self) -> None:
         """Check for disconnected clients. Sources that wait for a turn are skipped and check during
         that turn, so thousands of disconnects do not block the event loop."""
-        now, waiting = trio.current_time(), self._waiting
+        now = trio.current_time()
+        waiting = self._waiting
         self._checked = {each for each in self._checked if each in waiting or each.check(now)}
         if self._checked:
             self._check_later()

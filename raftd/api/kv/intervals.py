@@ -83,7 +83,8 @@ class Intervals:
         self, select: Select, *, stale: bool, caller: Caller, timeout: float
     ) -> PendingResult[Found]:
         self.check_level()
-        key, read = select.key, self._store.read
+        key = select.key
+        read = self._store.read
         if select == Select(key, b"", select.limit) and not key.startswith(HIDDEN):
             return read(Get(key), _found, stale=stale, caller=caller, timeout=timeout)
         validate_numbers(select)

@@ -28,7 +28,8 @@ class OwnWrites:
 
     def answered(self, revision: int) -> None:
         if revision > self._node.applied_index and revision > self._revision:
-            self._revision, self._time = revision, self._node.core.scheduler.now
+            self._revision = revision
+            self._time = self._node.core.scheduler.now
 
     def floor(self, caller: Caller, timeout: float) -> Floor | None:
         """Return the revision that a stale read must wait for, or None if it need not wait."""

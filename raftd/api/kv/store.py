@@ -235,7 +235,8 @@ class _Reading(msgspec.Struct, frozen=True):
             self.done.set(outcome.outcome(self.txn, self.decided, found.pages))
 
     def _failed(self, error: errors.CallFailed) -> None:
-        decided, now = self.decided, trio.current_time()
+        decided = self.decided
+        now = trio.current_time()
         may_pass = isinstance(error, errors.Busy | errors.NoQuorum)
         if may_pass and now < self.deadline:
             self.node.core.scheduler.at(min(now + _RETRY_INTERVAL, self.deadline), self.begin)

@@ -75,20 +75,23 @@ class WatchIndex(Generic[W]):
         events = found.events
         order = sorted(range(len(events)), key=lambda place: events[place].key)
         sizes = [0, *accumulate(size_of(events[place]) for place in order)]
-        left, sends, time = MAX_PASSED_BYTES, MAX_SENDS, TimeSlice(MAX_SECONDS)
+        bytes_left = MAX_PASSED_BYTES
+        sends_left = MAX_SENDS
+        time = TimeSlice(MAX_SECONDS)
         groups = [*self._groups([events[place].key for place in order])]
         for scope, watches, runs in groups:
             size = sum(sizes[end] - sizes[start] for start, end in runs)
             is_incomplete = scope is not None and scope.previous and not found.has_previous
-            if is_incomplete or size > min(left, MAX_FOLLOWED_BYTES) or time.is_over():
+            if is_incomplete or size > min(bytes_left, MAX_FOLLOWED_BYTES) or time.is_over():
                 for watch in watches:
                     watch.pass_on(events[0].revision, found.last, None)
                 continue
-            left -= size
+            bytes_left -= size
             places = sorted(place for start, end in runs for place in order[start:end])
             changes = changes_of(events[place] for place in places)
-            cost = len(changes) + size // _BYTES_OF_SEND
-            sends -= cost * _send(changes, watches, sends // cost, time)
+            sends_per_watcher = len(changes) + size // _BYTES_OF_SEND
+            served = _send(changes, watches, sends_left // sends_per_watcher, time)
+            sends_left -= served * sends_per_watcher
         return bool(groups)
 
     def _groups(
@@ -97,30 +100,33 @@ class WatchIndex(Generic[W]):
         """Yield each group of watchers that see the same slices of these sorted keys."""
         for watched, run in self._matching(keys).items():
             for scope, watches in self._watches[watched].items():
-                if runs := [run] if scope is None else intervals.runs(keys, scope.key, scope.end):
+                runs = [run] if scope is None else intervals.runs(keys, scope.key, scope.end)
+                if runs:
                     yield scope, watches, runs
 
     def _matching(self, keys: list[bytes]) -> dict[Watched, tuple[int, int]]:
         """Map each watched key or prefix to the slice of these sorted keys that it matches."""
         lengths = {len(key) for key, prefix in self._watches if prefix}
         candidates: Iterable[Watched] = self._watches
+        # With few keys, looking up each key and its prefixes is cheaper than trying every watcher.
         if len(keys) * (len(lengths) + 1) < len(self._watches):
             prefixes = {(key[:length], True) for key in keys for length in lengths}
             candidates = sorted((prefixes | {(key, False) for key in keys}) & self._watches.keys())
-        found = {}
+        slices = {}
         for key, prefix in candidates:
+            compared_part = itemgetter(slice(len(key) if prefix else None))
             start = bisect_left(keys, key)
-            end = bisect_right(
-                keys, key, start, key=itemgetter(slice(len(key) if prefix else None))
-            )
+            end = bisect_right(keys, key, start, key=compared_part)
             if start < end:
-                found[key, prefix] = start, end
-        return found
+                slices[key, prefix] = start, end
+        return slices
 
 
 def _send(changes: list[Change], watches: Iterable[Watcher], most: int, time: TimeSlice) -> int:
     """Offer the changes to at most `most` watchers, and return to how many. Wake the others."""
-    first, last, sent = changes[0].revision, changes[-1].revision, 0
+    first = changes[0].revision
+    last = changes[-1].revision
+    sent = 0
     encoded: dict[Encode, list[Any]] = {}
     for watch in watches:
         if sent == most or time.is_over():

@@ -128,18 +128,20 @@ class Watches:
                 return query.after, []  # a watcher that has joined since then asks again
             finally:
                 del self._pages[query, encode]
-                for each in waiting:
-                    each.set()
+                for signal in waiting:
+                    signal.set()
 
         def encoded(found: Followed) -> Page:
             return found.last, [self._revisions.encoded(each, encode) for each in changes_in(found)]
 
         if (query, encode) not in self._pages:
-            scope, waiting = trio.CancelScope(), dict[Signal, None]()
+            scope = trio.CancelScope()
+            waiting = dict[Signal, None]()
             page = self._node.core.scheduler.in_task(make, scope, waiting, failures=(Exception,))
             self._pages[query, encode] = page, scope, waiting
         page, scope, waiting = self._pages[query, encode]
-        waiting[is_read := Signal(self.wakeups)] = None
+        is_read = Signal(self.wakeups)
+        waiting[is_read] = None
         try:
             await is_read.wait()
         finally:

@@ -174,15 +174,19 @@ class Leases:
         shortest = tick(min(ttls_ms.values()))
         renewal = Renewal(self._node.core, send, self._renewer.boot_clock, shortest)
         sent, answer = await renewal.run(deadline)
-        chosen = {each.id for each in found if each.id != each.granted}
-        held = {
-            each.id: LeaseValidity.since(sent, each.id, each.ttl_ms, is_direct=each.direct)
-            for each in found
-        }
-        told = {
-            each[0]: LeaseValidity.since(sent, *each) for each in answer.chosen if each[0] in chosen
-        }
-        return {**gone, **held, **renewer.lost_in(answer), **told}
+        results: dict[int, LeaseValidity | str] = {**gone}
+        for lease in found:
+            results[lease.id] = LeaseValidity.since(
+                sent, lease.id, lease.ttl_ms, is_direct=lease.direct
+            )
+        results.update(renewer.lost_in(answer))
+        # A client can reuse an ID that it has chosen, so this node may know the TTL of an earlier
+        # lease with the same ID. The leader reports the TTL of the lease that it has renewed.
+        chosen_ids = {lease.id for lease in found if lease.id != lease.granted}
+        for lease_id, ttl_ms in answer.chosen:
+            if lease_id in chosen_ids:
+                results[lease_id] = LeaseValidity.since(sent, lease_id, ttl_ms)
+        return results
 
     def seconds_left(self, held: LeaseValidity) -> int:
         """Return the whole seconds for which a holder that counts from now may rely on the lease.

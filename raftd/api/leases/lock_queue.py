@@ -6,6 +6,7 @@ front. The others learn their new position with their next keep-alive.
 
 from __future__ import annotations
 
+import msgspec
 import trio
 
 from raftd.api.base.access import DAEMON
@@ -18,6 +19,20 @@ FRONT = 16
 """A session with fewer than this many ahead of it is told its new position immediately."""
 
 
+class _Position(msgspec.Struct, frozen=True, gc=False):
+    """What the store says about one lease in the queue."""
+
+    token: int
+    """The revision that created the lease's key."""
+    before: int
+    """How many sessions must leave before this one holds the lock."""
+    allowed_holders: int
+    """The session's own number of holders, unless an older session allows a different number."""
+
+
+_NOT_QUEUED = _Position(token=0, before=0, allowed_holders=0)
+
+
 class LockQueue:
     def __init__(self, lock: bytes, watches: Watches) -> None:
         self._lock = lock
@@ -26,9 +41,8 @@ class LockQueue:
         self.sessions: dict[Session, tuple[int, int]] = {}
         """For each session, its token and the number of holders that it allows."""
         self._applied_index = 0
-        self._places: dict[int, tuple[int, int, int]] = {}
-        """By lease, as of `_applied_index`: the token, the number of sessions ahead, and the number
-        of holders. If an older session allows a different number of holders, it is that number."""
+        self._positions: dict[int, _Position] = {}
+        """The position of each lease, as of `_applied_index`."""
 
     def add(self, session: Session, token: int, holders: int) -> None:
         self.sessions[session] = token, holders
@@ -49,20 +63,26 @@ class LockQueue:
     async def _poll(self) -> None:
         """Read the queue, notify the sessions, and wait for the next change. The read may be stale,
         so the wait starts at the revision that was read. Raises CallFailed."""
-        found: Queued = await self._watches.read(Queue(self._lock))
-        if found.applied_index >= self._applied_index:  # or a snapshot has set the state back
-            self._applied_index, self._places = found.applied_index, _places(found)
+        queued: Queued = await self._watches.read(Queue(self._lock))
+        # If a snapshot has set the node's state back, the positions that are known are newer.
+        if queued.applied_index >= self._applied_index:
+            self._applied_index = queued.applied_index
+            self._positions = _positions(queued)
             for session, (token, holders) in self.sessions.items():
                 self._notify(session, token, holders)
-        keys, after = self._lock + b"/", found.applied_index
+        keys = self._lock + b"/"
+        after = queued.applied_index
         with self._watches.watch(keys, prefix=True, after=after, caller=DAEMON) as watch:
             while not (await watch.next()).events:
                 pass
 
     def _notify(self, session: Session, token: int, holders: int) -> None:
-        created, before, allowed = self._places.get(session.id, (0, 0, 0))
+        """Tell a session its place, or that it has lost its place."""
+        position = self._positions.get(session.id, _NOT_QUEUED)
+        allowed = position.allowed_holders
         known = session.place
-        if created != token:
+        if position.token != token:
+            # The key is also missing while this node has not applied the entry that created it.
             if self._applied_index >= token:
                 session.lose("its key was deleted")
         elif allowed != holders and (known is None or known.before):
@@ -71,18 +91,25 @@ class LockQueue:
                 f"other clients allow {allowed} {noun} of this lock, but this client allows"
                 f" {holders}: all must specify the same number"
             )
-        elif known is None or min(before, known.before) < FRONT:
-            session.move(Place(before, token))
+        elif known is None or min(position.before, known.before) < FRONT:
+            session.move(Place(position.before, token))
         else:
-            session.place = Place(before, token)
+            session.place = Place(position.before, token)
 
 
-def _places(found: Queued) -> dict[int, tuple[int, int, int]]:
-    places = {}
-    numbers: list[int] = []  # the first two different ones
-    for older, (token, lease, holders) in enumerate(found.claims):
-        if len(numbers) < 2 and holders not in numbers:
-            numbers.append(holders)
-        allowed = numbers[-1] if numbers[0] == holders else numbers[0]
-        places[lease] = token, max(0, older - holders + 1), allowed
-    return places
+def _positions(queued: Queued) -> dict[int, _Position]:
+    """Return the position of each lease in the queue."""
+    positions = {}
+    oldest_allows = 0
+    first_dissenter_allows = None  # the first number of holders that differs from the oldest's
+    for older, (token, lease, holders) in enumerate(queued.claims):
+        if older == 0:
+            oldest_allows = holders
+        allowed = oldest_allows
+        if first_dissenter_allows is None:
+            if holders != oldest_allows:
+                first_dissenter_allows = holders
+        elif holders == oldest_allows:
+            allowed = first_dissenter_allows
+        positions[lease] = _Position(token, max(0, older - holders + 1), allowed)
+    return positions

@@ -93,7 +93,8 @@ class Locks:
         self._node.core.scheduler.in_task(follow)
         if lock.startswith(UNITS.encode()):
             # A new agent replaces its predecessor, whether or not it resumes the lease.
-            self._agents = {session, *(each for each in self._agents if each.id != session.id)}
+            self._agents = {agent for agent in self._agents if agent.id != session.id}
+            self._agents.add(session)
             self.dequeue_dead_standbys(lock, delay=0)
         try:
             yield
@@ -114,33 +115,44 @@ class Locks:
         self._node.core.scheduler.in_task(self._dequeue, lock, delay)
 
     async def _dequeue(self, lock: bytes, delay: float) -> None:
+        """Run `_dequeue_once` until it completes without a failed call."""
         while True:
             with suppress(CallFailed):
-                if absent := await self._absent_standbys(lock):
-                    await trio.sleep(delay)
-                    for key, is_waiting in (await self._absent_standbys(lock)).items():
-                        if key in absent:
-                            txn = Txn((is_waiting,), (Delete(key),), ())
-                            await self._store.txn(txn, caller=DAEMON, timeout=TIMEOUT)
+                await self._dequeue_once(lock, delay)
                 return
             await trio.sleep(RETRY_INTERVAL)
+
+    async def _dequeue_once(self, lock: bytes, delay: float) -> None:
+        """Delete the keys of the standbys that have no agent both now and after `delay` seconds."""
+        absent_before = await self._absent_standbys(lock)
+        if not absent_before:
+            return
+        await trio.sleep(delay)
+        absent_after = await self._absent_standbys(lock)
+        for key, is_waiting in absent_after.items():
+            if key in absent_before:
+                txn = Txn((is_waiting,), (Delete(key),), ())
+                await self._store.txn(txn, caller=DAEMON, timeout=TIMEOUT)
 
     async def _absent_standbys(self, lock: bytes) -> dict[bytes, Compare]:
         """Return the keys of this node's standbys that have no session. Each comes with a condition
         that fails if the standby may have acquired the lock since. Raises CallFailed."""
         name = lock or UNITS.encode().rstrip(b"/")
         claims = await self.list(name, below=not lock, stale=False, caller=DAEMON, timeout=TIMEOUT)
-        holders = {each.lock: each for each in claims if not each.before}
-        connected, found = {each.id for each in self._agents}, {}
-        for each in claims:
-            holder = holders[each.lock]
-            is_absent = each.node == self._node.name and each.lease not in connected
+        holders = {claim.lock: claim for claim in claims if not claim.before}
+        connected = {agent.id for agent in self._agents}
+        conditions = {}
+        for claim in claims:
+            holder = holders[claim.lock]
+            is_absent = claim.node == self._node.name and claim.lease not in connected
             # The key behind a hold may inherit the running set before the hold's key is deleted.
-            is_standby = each.before and not _status(holder).is_held
-            if is_absent and is_standby and _status(each).may_be_dequeued:
-                ahead = key_of(each.lock, holder.lease)
-                found[key_of(each.lock, each.lease)] = Compare(ahead, "created", "=", holder.token)
-        return found
+            is_standby = claim.before and not _status(holder).is_held
+            if is_absent and is_standby and _status(claim).may_be_dequeued:
+                # The standby is still waiting as long as the same holder's key exists.
+                holder_key = key_of(claim.lock, holder.lease)
+                is_waiting = Compare(holder_key, "created", "=", holder.token)
+                conditions[key_of(claim.lock, claim.lease)] = is_waiting
+        return conditions
 
     async def list(
         self,
@@ -153,10 +165,10 @@ class Locks:
     ) -> tuple[Claim, ...]:
         """Return the holders and waiters of `lock`, or of all locks, oldest first. `below` selects
         the locks whose names begin with `lock` and a slash."""
-        found: Claims = await self._store.read(
+        answer: Claims = await self._store.read(
             queries.Locks(lock, below), decode_answer, stale=stale, caller=caller, timeout=timeout
         )
-        return found.claims
+        return answer.claims
 
     async def find_standby(
         self, unit: str, lease: int, *, allow_drained: bool, caller: Caller, timeout: float
@@ -187,8 +199,10 @@ class Locks:
             except (NoQuorum, OutcomeUnknown, Busy):
                 await trio.sleep(RETRY_INTERVAL)  # the transaction is idempotent
             else:
-                is_new = outcome.succeeded
-                return outcome.revision if is_new else outcome.results[0].items[0].created
+                if outcome.succeeded:
+                    return outcome.revision
+                existing = outcome.results[0].items[0]
+                return existing.created
 
     async def _follow(self, lock: bytes, session: Session, token: int, holders: int) -> None:
         """Tell the session its place, until this is cancelled."""

@@ -50,7 +50,8 @@ class Renewal:
         then, but nobody may rely on that."""
         retry_after = RETRY_TICKS * self._tick
         while True:
-            now, sent = trio.current_time(), self._boot_clock()
+            now = trio.current_time()
+            sent = self._boot_clock()
             attempt = self._latest = self._send(min(ATTEMPT_TIMEOUT, max(0.0, deadline - now)))
             attempt.when_done(partial(self._finished, sent))
             if not attempt.is_done:

@@ -105,18 +105,25 @@ class SessionRenewer:
     def _due(self, interval: float) -> list[Session]:
         """Return the sessions to renew now. Direct leases that would be due at the next check join
         a renewal that is sent anyway, so ten addresses cost no more messages than one."""
-        now_ms, sessions = self.boot_clock() * 1000, self.sessions.values()
-        is_sent = any(each.is_direct and each.due_ms < now_ms for each in sessions)
-        early_ms = 1000 * interval if is_sent else 0
-        return [each for each in sessions if each.due_ms < now_ms + early_ms * each.is_direct]
+        now_ms = self.boot_clock() * 1000
+        sessions = self.sessions.values()
+        direct_limit_ms = now_ms
+        if any(session.is_direct and session.due_ms < now_ms for session in sessions):
+            direct_limit_ms += 1000 * interval
+        due = []
+        for session in sessions:
+            limit_ms = direct_limit_ms if session.is_direct else now_ms
+            if session.due_ms < limit_ms:
+                due.append(session)
+        return due
 
     def _plan(self, due: Sequence[Session]) -> Iterator[Callable[[], Awaitable[None]]]:
         """Yield the tasks that renew these sessions. They are grouped so that a lock holder never
         waits for the check of sessions that may be stuck waiters."""
         groups: dict[tuple[bool, bool], list[Session]] = {}
-        for each in due:
-            key = each.is_direct, waiters.may_be_stuck(self._node, each)
-            groups.setdefault(key, []).append(each)
+        for session in due:
+            key = session.is_direct, waiters.may_be_stuck(self._node, session)
+            groups.setdefault(key, []).append(session)
         for (_, may_be_stuck), group in groups.items():
             yield partial(self._keep_unless_waiting if may_be_stuck else self._keep_alive, group)
 
@@ -135,7 +142,8 @@ class SessionRenewer:
         if not sessions:
             return
         ids = [each.id for each in sessions[:MAX_KEPT_ALIVE]]
-        sent, has_grace = self.boot_clock(), False
+        sent = self.boot_clock()
+        has_grace = False
         if sessions[0].is_direct:
             has_grace = trio.current_time() < self._graced_until
             answer = self._node.renewals.renew(ids, ANSWER_TIMEOUT, grace=has_grace)
@@ -180,4 +188,8 @@ def _deadline(seconds: float) -> float:
 def lost_in(answer: KeepAliveResponse) -> dict[int, str]:
     """Return the leases that cannot be renewed, with the reason for each. If a client has chosen
     the ID of one, the lease that originally had that ID is gone."""
-    return dict.fromkeys((*answer.gone, *dict(answer.chosen)), GONE) | dict(answer.closed)
+    reasons = dict.fromkeys(answer.gone, GONE)
+    for lease, _ttl_ms in answer.chosen:
+        reasons[lease] = GONE
+    reasons.update(answer.closed)
+    return reasons

@@ -60,18 +60,18 @@ class SessionFiles:
         if lease in self._open:
             with suppress(OSError):
                 self._path(lease).unlink()
-            for each in (self._open.pop(lease), *self._for_client.pop(lease, ())):
-                os.close(each)
+            for descriptor in (self._open.pop(lease), *self._for_client.pop(lease, ())):
+                os.close(descriptor)
 
     @contextmanager
     def descriptors(self, lease: int) -> Iterator[Sequence[int]]:
         """Yield the descriptors to send to the client, then close them. Later calls yield none."""
-        found = self._for_client.pop(lease, [])
+        unsent = self._for_client.pop(lease, [])
         try:
-            yield found
+            yield unsent
         finally:
-            for each in found:
-                self.close(each)
+            for descriptor in unsent:
+                self.close(descriptor)
 
     def is_locked(self, lease: int) -> bool:
         if (descriptor := self._open.get(lease)) is None:

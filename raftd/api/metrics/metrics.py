@@ -67,7 +67,8 @@ class Metrics:
         return samples.metrics(), status
 
     def _add_node(self, samples: Samples) -> None:
-        report, timings = self._node.report(), self._node.core.timings
+        report = self._node.report()
+        timings = self._node.core.timings
         samples.add("info", 1, version=report.version)
         samples.add("time_seconds", report.time_ms / 1000)
         samples.add("uptime_seconds", report.uptime_ms / 1000)
@@ -98,7 +99,8 @@ class Metrics:
             is_ready = await self._health.why_not_ready(caller=caller, timeout=timeout) is None
             if is_ready:
                 read.append(await self._health.workloads(caller=caller, timeout=timeout))
-                query, reader = commands.encode(queries.Leases()), caller.reader
+                query = commands.encode(queries.Leases())
+                reader = caller.reader
                 answer = await self._node.read(query, stale=True, timeout=timeout, reader=reader)
                 samples.add("leases", len(decode_answer(answer).leases))
         samples.add("ready", is_ready)
@@ -113,12 +115,13 @@ def _add_cluster(samples: Samples, status: ClusterStatus) -> None:
         if member.behind is not None:
             samples.add("member_lag_entries", member.behind, member=member.name)
     for severity in (CRITICAL, WARNING):
-        count = sum(each.severity == severity for each in status.findings)
-        samples.add("findings", count, severity=severity)
-    for each in status.findings:
-        samples.add("finding", 1, code=each.code, severity=each.severity, subject=each.subject)
-        if each.muted:
-            samples.add("finding_muted", 1, code=each.code, subject=each.subject)
+        matching = [finding for finding in status.findings if finding.severity == severity]
+        samples.add("findings", len(matching), severity=severity)
+    for finding in status.findings:
+        code = finding.code
+        samples.add("finding", 1, code=code, severity=finding.severity, subject=finding.subject)
+        if finding.muted:
+            samples.add("finding_muted", 1, code=code, subject=finding.subject)
 
 
 def _add_workloads(
