@@ -140,7 +140,8 @@ class Admission:
         """Start the background tasks, and return when the port can open.
 
         Raises CredentialsError, StorageError."""
-        settings, member = self._settings, self._api.endpoints.id
+        settings = self._settings
+        member = self._api.endpoints.id
         if settings.is_encrypted and settings.cert_file is None:
             self._own = own = await self._in_thread(OwnCertificate, self._data_dir, member)
             await self._renew(own)
@@ -198,8 +199,10 @@ class Admission:
     def _use_list(
         self, clients: dict[str, client_list.Client], revisions: dict[str, int], is_current: bool
     ) -> None:
-        old, new = self._list, _List(clients, revisions, is_current=is_current)
-        self._list, self._tls = new, None
+        old = self._list
+        new = _List(clients, revisions, is_current=is_current)
+        self._list = new
+        self._tls = None
         if (warning := self._unprotected(new)) and not self._unprotected(old):
             log.warning("%s", warning)
         self.caller_of.cache_clear()
@@ -221,7 +224,8 @@ class Admission:
         return self._tls
 
     async def _renew(self, own: OwnCertificate) -> None:
-        urls, peer = self._settings.listen + self._settings.advertise, self._api.endpoints.address
+        urls = self._settings.listen + self._settings.advertise
+        peer = self._api.endpoints.address
         if await self._in_thread(lambda: own.renew(hosts_for(urls, peer), time.time())):
             self._tls = None
 

@@ -24,10 +24,13 @@ password."""
 
 
 async def authenticate(call: Call, request: Message) -> Message:
-    port, connection, name = call.port, call.exchange.connection, request.name[: MAX_NAME + 1]
+    port = call.port
+    connection = call.exchange.connection
+    name = request.name[: MAX_NAME + 1]
     if port.admission.has_rights(connection.client) and not await _has_password(call, name):
         raise Failure(status.NO_AUTHENTICATION)
-    logins, deadline = call.api.clients.logins, trio.current_time() + call.timeout
+    logins = call.api.clients.logins
+    deadline = trio.current_time() + call.timeout
     with trio.move_on_at(deadline):
         requester = await port.callers.requester_of(call)
         client = await logins.client(name, timeout=call.timeout)
@@ -52,7 +55,8 @@ async def _check(
     call: Call, requester: LoginSource, deadline: float, name: str, password: str, hashed: str
 ) -> None:
     """Check a password with bcrypt. Raises Failure if it is wrong, or cannot be checked in time."""
-    port, host = call.port, call.exchange.connection.client.host
+    port = call.port
+    host = call.exchange.connection.client.host
     matches = partial(port.scheduler.in_thread, password_hash.matches, password, hashed)
     in_turn = partial(port.attempts.check, requester, name, matches)
     try:
@@ -78,6 +82,7 @@ async def _has_password(call: Call, name: str) -> bool:
 
 
 def auth_status(call: Call, _: Message) -> None:
-    admission, client = call.port.admission, call.exchange.connection.client
+    admission = call.port.admission
+    client = call.exchange.connection.client
     enabled = admission.has_passwords and (client.is_encrypted or admission.requires_login(client))
     call.reply(pb.AuthStatusResponse(header=call.port.header(), enabled=enabled, authRevision=1))

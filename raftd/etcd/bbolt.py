@@ -20,7 +20,10 @@ META = Struct("<4sIIIQQQQQ")  # magic, version, page size, 0, root, 0, freelist,
 BRANCH_ELEMENT = Struct("<IIQ")  # distance to the key, key size, child
 LEAF_ELEMENT = Struct("<IIII")  # is a bucket, distance to the key, key size, value size
 BUCKET = Struct("<Q8x")  # root; 0: inline
-BRANCH, LEAF, _META_PAGE, _FREELIST = 1, 2, 4, 16
+BRANCH = 1
+LEAF = 2
+_META_PAGE = 4
+_FREELIST = 16
 MAGIC = bytes.fromhex("edda0ced")
 VERSION = 2
 _LEAVES, _LEAVES_OF_BUCKETS, _BRANCHES = range(3)
@@ -48,9 +51,12 @@ def _write_tree(file: BinaryIO, page_size: int, pairs: Iterable[Pair], *, of_buc
     Each level consumes the nodes of the level below as they are written, so only a few nodes are in
     memory."""
     nodes = _write_nodes(file, page_size, pairs, _LEAVES_OF_BUCKETS if of_buckets else _LEAVES)
-    while len(first := list(islice(nodes, 2))) > 1:
-        nodes = _write_nodes(file, page_size, chain(first, nodes), _BRANCHES)
-    return int.from_bytes(first[0][1])
+    first_two = list(islice(nodes, 2))
+    while len(first_two) > 1:  # a level with a single node is the root
+        nodes = _write_nodes(file, page_size, chain(first_two, nodes), _BRANCHES)
+        first_two = list(islice(nodes, 2))
+    _, root_page = first_two[0]
+    return int.from_bytes(root_page)
 
 
 def _write_nodes(
@@ -58,7 +64,8 @@ def _write_nodes(
 ) -> Iterator[Pair]:
     """Write one level of a tree. Yield each node's first key and page, for the level above."""
     for group in _groups(pairs, page_size):
-        elements, data = bytearray(), bytearray()
+        elements = bytearray()
+        data = bytearray()
         for key, value in group:
             distance = len(group) * LEAF_ELEMENT.size - len(elements) + len(data)
             if level == _BRANCHES:
@@ -70,7 +77,8 @@ def _write_nodes(
                 data += key + value
         kind = BRANCH if level == _BRANCHES else LEAF
         page = _append(file, page_size, kind, len(group), bytes(elements + data))
-        yield group[0][0] if group else b"", page.to_bytes(8)
+        first_key = group[0][0] if group else b""
+        yield first_key, page.to_bytes(8)
 
 
 def _groups(pairs: Iterable[Pair], page_size: int) -> Iterator[list[Pair]]:
@@ -82,7 +90,11 @@ def _groups(pairs: Iterable[Pair], page_size: int) -> Iterator[list[Pair]]:
     for pair in pairs:
         size = LEAF_ELEMENT.size + len(pair[0]) + len(pair[1])
         if len(group) >= 2 and used + size > page_size:
-            full, group, used = group, [], HEADER.size
+            # The full node is held back until the next one has two pairs. If that never happens,
+            # the two nodes are merged at the end.
+            full = group
+            group = []
+            used = HEADER.size
         group.append(pair)
         used += size
         if full and len(group) == 2:
@@ -92,7 +104,8 @@ def _groups(pairs: Iterable[Pair], page_size: int) -> Iterator[list[Pair]]:
 
 
 def _append(file: BinaryIO, page_size: int, kind: int, count: int, body: bytes) -> int:
-    page, further = file.tell() // page_size, (HEADER.size + len(body) - 1) // page_size
+    page = file.tell() // page_size
+    further = (HEADER.size + len(body) - 1) // page_size
     node = HEADER.pack(page, kind, count, further) + body
     file.write(node.ljust((1 + further) * page_size, b"\0"))
     return page

@@ -140,7 +140,8 @@ class Callers:
         """Identify the source of a login attempt, for rate limiting.
 
         etcd's client library logs in for each stream, and sends its previous token when it does."""
-        connection, token = call.exchange.connection, _token_of(call)
+        connection = call.exchange.connection
+        token = _token_of(call)
         if connection.client.certificate and self._admission.has_rights(connection.client):
             return LoginSource(connection.client.name)
         login = self._logged_in(connection)

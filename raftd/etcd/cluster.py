@@ -38,30 +38,39 @@ def client_urls(members: Sequence[Endpoint], own: str, client: Client) -> dict[s
     """Return each member's client URLs, limited to those that `client` can use.
 
     Clients replace their endpoints with these URLs. `own` is the name of this node."""
-    found = {each.name: _reachable(each, client, is_own=each.name == own) for each in members}
+    reachable = {}
+    for member in members:
+        reachable[member.name] = _reachable(member, client, is_own=member.name == own)
     # If this node advertises only the other scheme, it is behind a proxy.
-    schemes = {url.is_encrypted for url in found.get(own, ())}
+    schemes = {url.is_encrypted for url in reachable.get(own, ())}
     is_encrypted = schemes.pop() if len(schemes) == 1 else client.is_encrypted
     chosen = {}
-    for name, urls in found.items():
+    for name, urls in reachable.items():
         usable = [url for url in urls if url.is_encrypted == is_encrypted]
-        chosen[name] = [*map(str, [url for url in usable if not url.is_loopback] or usable)]
+        external = [url for url in usable if not url.is_loopback]
+        chosen[name] = [str(url) for url in external or usable]
     return chosen
 
 
 def _reachable(member: Endpoint, client: Client, *, is_own: bool) -> list[Url]:
+    """Return the member's URLs that `client` can reach, with a real host instead of a wildcard."""
     if not member.urls:
         return []
     peer = address.parse(member.address) if member.address else None
-    host, is_here = client.local_host, True
-    if peer is not None and not (peer.path or peer.is_loopback):
-        host, is_here = peer.host, is_own
-    is_local = client.host == client.local_host or Url(client.host, 0).is_loopback
-    return [
-        msgspec.structs.replace(url, host=host) if url.is_wildcard else url
-        for url in _parsed(member.urls)
-        if not url.is_loopback or (is_here and is_local)
-    ]
+    if peer is None or peer.path or peer.is_loopback:
+        # A member without a network address runs on this host.
+        host = client.local_host
+        member_is_local = True
+    else:
+        host = peer.host
+        member_is_local = is_own
+    client_is_local = client.host == client.local_host or Url(client.host, 0).is_loopback
+    urls = []
+    for url in _parsed(member.urls):
+        if url.is_loopback and not (member_is_local and client_is_local):
+            continue
+        urls.append(msgspec.structs.replace(url, host=host) if url.is_wildcard else url)
+    return urls
 
 
 def _parsed(urls: Sequence[str]) -> Iterator[Url]:
@@ -73,7 +82,11 @@ def _parsed(urls: Sequence[str]) -> Iterator[Url]:
 def node_status(call: Call, _: Message) -> None:
     endpoints = call.api.endpoints
     report = endpoints.report(caller=call.caller)
-    problems = [report.problem, None if report.leader else status.NO_LEADER.text]
+    problems = []
+    if report.problem:
+        problems.append(report.problem)
+    if not report.leader:
+        problems.append(status.NO_LEADER.text)
     response = pb.StatusResponse(
         header=call.port.header(),
         version=call.port.version,
@@ -83,7 +96,7 @@ def node_status(call: Call, _: Message) -> None:
         raftIndex=report.commit_index,
         raftTerm=report.term,
         raftAppliedIndex=report.applied_index,
-        errors=[each for each in problems if each],
+        errors=problems,
         isLearner=report.role == "learner",
     )
     call.reply(response)

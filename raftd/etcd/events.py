@@ -48,18 +48,22 @@ class Format(msgspec.Struct, frozen=True):
     def __call__(self, change: Change) -> Events:
         parts: list[Pieces] = []
         pages: list[Pieces] = []
-        page, in_page, in_part = pb.WatchResponse(), 0, 0
+        page = pb.WatchResponse()
+        in_page = 0
+        in_part = 0
         for event, previous in self._wanted(change):
             size = _size(event) + (_size(previous) if previous else 0)
             ends_part = self.fragments and in_part and in_part + size > MAX_REQUEST_BYTES
             if ends_part or in_page >= PAGE_BYTES:
                 pages.append([self.protocol.encode(page)])
-                page, in_page = pb.WatchResponse(), 0
+                page = pb.WatchResponse()
+                in_page = 0
             if ends_part:
                 first, *more = self.protocol.join(pages)
                 mark = self.protocol.encode(pb.WatchResponse(fragment=True))
                 parts.append([self.protocol.merge(mark, first), *more])
-                pages, in_part = [], 0
+                pages = []
+                in_part = 0
             _fill(page.events.add(), event, previous)
             in_page += size
             in_part += size
@@ -72,19 +76,25 @@ class Format(msgspec.Struct, frozen=True):
         """Yield the events that pass the filters, each with its previous version if requested.
 
         A revision can change a key twice. Both events then get the version from before it."""
-        events, revision = change.events, change.revision
-        twice = {
-            each.key
-            for each in (events if self.previous else ())
-            if each.previous and each.previous.modified == revision
-        }
-        before: dict[bytes, Item | None] = {}
-        for event in events.drain() if isinstance(events, Packed) else events:
+        changed_twice = set()
+        if self.previous:
+            for event in change.events:
+                if event.previous and event.previous.modified == change.revision:
+                    changed_twice.add(event.key)
+        before_revision: dict[bytes, Item | None] = {}
+        events = change.events.drain() if isinstance(change.events, Packed) else change.events
+        for event in events:
             previous = event.previous
-            if event.key in twice:
-                previous = before.setdefault(event.key, previous)
-            if self.deletions if event.value is None else self.puts:
-                yield event, previous if self.previous and event.version != 1 else None
+            if event.key in changed_twice:
+                previous = before_revision.setdefault(event.key, previous)
+            is_wanted = self.deletions if event.value is None else self.puts
+            if not is_wanted:
+                continue
+            # An event with version 1 creates its key, so it has no previous version.
+            if self.previous and event.version != 1:
+                yield event, previous
+            else:
+                yield event, None
 
 
 def _size(version: Event | Item) -> int:
@@ -93,11 +103,14 @@ def _size(version: Event | Item) -> int:
 
 def _fill(message: Message, event: Event, previous: Item | None) -> None:
     kv = message.kv
-    kv.key, kv.mod_revision = event.key, event.revision
+    kv.key = event.key
+    kv.mod_revision = event.revision
     if event.value is None:
         message.type = pb.EventType.DELETE
     else:
-        kv.value, kv.lease = event.value, event.lease
-        kv.create_revision, kv.version = event.created, event.version
+        kv.value = event.value
+        kv.lease = event.lease
+        kv.create_revision = event.created
+        kv.version = event.version
     if previous is not None:
         fill_item(message.prev_kv, previous)

@@ -52,7 +52,8 @@ class FastPath:
     # ---- a linearizable read of one key
 
     def get(self, call: Call, request: Message) -> bool:
-        key, caller = request.key, call.caller
+        key = request.key
+        caller = call.caller
         if self._gets >= MAX_GETS or not _asks_only_for(key, request) or key.startswith(HIDDEN):
             return False
         if caller.rights is not None:
@@ -87,7 +88,8 @@ class FastPath:
             call.exchange.release()
 
     def _reply_rows(self, gets: _Gets, found: Rows, began: float) -> None:
-        rows, revision = found.rows, found.applied_index
+        rows = found.rows
+        revision = found.applied_index
         response = pb.RangeResponse(header=self._port.header(revision), count=1)
         missing = pb.RangeResponse(header=response.header)
         kv = response.kvs.add()
@@ -123,16 +125,20 @@ class FastPath:
 
     def _reply_put(self, call: Call, changed: Changed) -> None:
         header = self._put_header
-        header.revision, header.raft_term = changed.revision, self._endpoints.term
+        header.revision = changed.revision
+        header.raft_term = self._endpoints.term
         call.reply(self._put)
 
     # ---- one comparison, one put on success, and at most one get on failure
 
     def txn(self, call: Call, request: Message) -> bool:
-        compare, success, failure = request.compare, request.success, request.failure
+        compare = request.compare
+        success = request.success
+        failure = request.failure
         if len(compare) != 1 or len(success) != 1 or len(failure) > 1:
             return False
-        condition, put = condition_of(compare[0]), success[0].request_put
+        condition = condition_of(compare[0])
+        put = success[0].request_put
         if not put.key or put.prev_kv:  # without a key, it may be another operation
             return False
         otherwise: tuple[Select, ...] = ()

@@ -104,7 +104,8 @@ class JsonCall(Call):
         return self.exchange.send(b'{"result":', *encoded, b"}\n")
 
     def _end(self, outcome: Status) -> None:
-        http, body = HTTPStatus.OK, b""
+        http = HTTPStatus.OK
+        body = b""
         if outcome.code:
             http = _HTTP[outcome.code]
             body = msgspec.json.encode(self._error(outcome, http)) + b"\n"

@@ -53,10 +53,22 @@ _CHECKS: dict[str, dict[str, Check]] = {
         "non_learner": _learner,
     },
 }
-PATHS = [f"/{page}/{name}".removesuffix("/") for page in _CHECKS for name in ("", *_CHECKS[page])]
+
+
+def _paths() -> list[str]:
+    paths = []
+    for page, names in _CHECKS.items():
+        paths.append(f"/{page}")
+        paths += [f"/{page}/{name}" for name in names]
+    return paths
+
+
+PATHS = _paths()
+"""The path of each page, such as /readyz, and of each single check on it."""
 
 
 def _target(call: Call) -> tuple[str, dict[str, list[str]]]:
+    """Return the request's path and its query parameters."""
     path, _, query = call.exchange.path.decode("latin-1").partition("?")
     return path, parse_qs(query, keep_blank_values=True)
 
@@ -65,7 +77,8 @@ def health(call: Call, _: Message) -> None:
     """Serve /health."""
 
     async def check() -> None:
-        reason = await _read(call, stale=_target(call)[1].get("serializable") == ["true"])
+        _, query = _target(call)
+        reason = await _read(call, stale=query.get("serializable") == ["true"])
         body = {"health": "false" if reason else "true", "reason": reason}
         call.exchange.respond(503 if reason else 200, JSON, msgspec.json.encode(body))
 
@@ -79,18 +92,26 @@ def checks(call: Call, _: Message) -> None:
     skipped = set(query.get("exclude", ()))
     if query.get("serializable") == ["true"]:
         skipped.add("linearizable_read")
-    names = [only] if only else [name for name in _CHECKS[page] if name not in skipped]
+    names = [only]
+    if not only:
+        names = [name for name in _CHECKS[page] if name not in skipped]
 
     async def check() -> None:
-        reasons = {name: await _CHECKS[page][name](call) for name in names}
-        lines = "".join(
-            f"[-]{name} failed: {reason}\n" if reason else f"[+]{name} ok\n"
-            for name, reason in reasons.items()
-        )
-        if any(reasons.values()):
-            call.exchange.respond(503, TEXT, lines.encode())
+        report = ""
+        has_failed = False
+        for name in names:
+            reason = await _CHECKS[page][name](call)
+            if reason:
+                has_failed = True
+                report += f"[-]{name} failed: {reason}\n"
+            else:
+                report += f"[+]{name} ok\n"
+        if has_failed:
+            call.exchange.respond(503, TEXT, report.encode())
+        elif "verbose" in query:
+            call.exchange.respond(200, TEXT, f"{report}ok\n".encode())
         else:
-            call.exchange.respond(200, TEXT, f"{lines if 'verbose' in query else ''}ok\n".encode())
+            call.exchange.respond(200, TEXT, b"ok\n")
 
     call.spawn(check)
 
@@ -111,6 +132,8 @@ async def grpc_check(call: Call, request: Message) -> Message:
 async def grpc_watch(call: Call, request: Message) -> None:
     told = None
     while True:
-        if (response := await _serving(call, request)) != told:
-            await call.send(told := response)
+        response = await _serving(call, request)
+        if response != told:
+            told = response
+            await call.send(response)
         await trio.sleep(call.api.endpoints.election_timeout)

@@ -86,8 +86,8 @@ def _set(message: Message, field: Any, given: object, where: str) -> None:
     elif not isinstance(given, list):
         raise invalid(f"{where} must be a list")
     elif field.message_type:
-        for position, each in enumerate(given):
-            _fill(target.add(), each, f"{where}[{position}]")
+        for position, element in enumerate(given):
+            _fill(target.add(), element, f"{where}[{position}]")
     else:
         target.extend([_scalar(field, each) for each in given])
 

@@ -67,7 +67,9 @@ async def _change_lease(call: Call, assign: Assign) -> None:
 
     If neither the key nor the lease exists, etcd's Put reports the missing lease, whereas a
     transaction reports the missing key."""
-    api, caller, timeout = call.api, call.caller, call.timeout
+    api = call.api
+    caller = call.caller
+    timeout = call.timeout
     try:
         done = await api.intervals.transact(
             Transaction((), (assign,)), caller=caller, timeout=timeout

@@ -32,7 +32,8 @@ async def grant(call: Call, request: Message) -> Message:
         raise Failure(status.TTL_TOO_LARGE)
     if request.ID < 0:
         raise invalid("the lease ID must be positive, or 0 to have one assigned")
-    leases, deadline = call.api.leases, trio.current_time() + call.timeout
+    leases = call.api.leases
+    deadline = trio.current_time() + call.timeout
     ttl = max(request.TTL, MIN_TTL, math.ceil(leases.min_ttl_ms / 1000))
     held = await call.api.remote_leases.grant(
         ttl * 1000, request.ID, caller=call.caller, timeout=call.timeout
@@ -49,7 +50,8 @@ async def grant(call: Call, request: Message) -> Message:
 
 
 async def revoke(call: Call, request: Message) -> Message:
-    lease, leases = request.ID, call.api.leases
+    lease = request.ID
+    leases = call.api.leases
     if lease <= 0 or not await leases.revoke(lease, caller=call.caller, timeout=call.timeout):
         raise Failure(status.LEASE_NOT_FOUND)
     return pb.HeaderResponse(header=call.port.header())
@@ -74,7 +76,8 @@ async def _renew(call: Call, ids: list[int]) -> dict[int, int]:
     """Renew the leases, and return the TTL for each one that exists.
 
     A renewal that leaves less than one second is repeated."""
-    leases, deadline = call.api.leases, trio.current_time() + call.timeout
+    leases = call.api.leases
+    deadline = trio.current_time() + call.timeout
     alive: dict[int, LeaseValidity] = {}
     ttls: dict[int, int] = {}
     due = {lease for lease in ids if lease > 0}
@@ -103,7 +106,8 @@ async def time_to_live(call: Call, request: Message) -> Message:
         )
     response = pb.LeaseTimeToLiveResponse(header=call.port.header(), ID=request.ID, TTL=-1)
     if found is not None:
-        response.TTL, response.grantedTTL = found.left_ms // 1000, found.ttl_ms // 1000
+        response.TTL = found.left_ms // 1000
+        response.grantedTTL = found.ttl_ms // 1000
         response.keys.extend(found.keys)
     return response
 

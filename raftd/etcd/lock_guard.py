@@ -45,7 +45,8 @@ def own_key(select: Select, revision: int = 0) -> Select:
 
 async def check(call: Call, select: Select) -> None:
     """Raise Failure if the missing key was a waiter's. Unrelated queries of the same shape pass."""
-    wanted, store = own_key(select, select.max_created + 1), call.api.intervals
+    wanted = own_key(select, select.max_created + 1)
+    store = call.api.intervals
     try:
         found = await store.select(wanted, stale=True, caller=call.caller, timeout=call.timeout)
         is_lost = any(item.key == key_of(select.key[:-1], item.lease) for item in found.items)

@@ -89,7 +89,8 @@ async def leader(call: Call, request: Message) -> Message:
 
 async def observe(call: Call, request: Message) -> None:
     """Send each leader, and each value that it proclaims."""
-    name, told = request.name, None
+    name = request.name
+    told = None
     while True:
         found = await _with_retries(lambda: _oldest(call, name))
         watching = call.api.intervals.watch(
@@ -114,6 +115,7 @@ def _leader_response(call: Call, item: Item, revision: int) -> Message:
 
 
 def _still_exists(request: Message) -> Condition:
+    """Return the condition that the request's leader key is still the one that won the election."""
     if not request.HasField("leader"):
         raise Failure(_NO_LEADER_KEY)
     return Condition(required_key(request.leader), b"", "created", "=", request.leader.rev)
@@ -158,10 +160,13 @@ async def _wait_in_queue(call: Call, name: bytes, lease: int, value: bytes | Non
 
 
 def _queue(call: Call, key: bytes, lease: int, value: bytes | None) -> PendingResult[Transacted]:
+    """Put the caller's key and read it back. A repeated call leaves the key unchanged, unless it
+    has another `value`. The Lock service passes None, which accepts any value."""
     is_there = Condition(key, b"", "created", ">", 0)
     if value is not None:
         is_there = Condition(key, b"", "value", "=", value)
-    read, assign = Select(key, keys_only=True), Assign(key, value or b"", lease)
+    read = Select(key, keys_only=True)
+    assign = Assign(key, value or b"", lease)
     return _transact(call, Transaction((is_there,), (read,), (assign, read)))
 
 
@@ -173,7 +178,8 @@ async def _is_first(call: Call, name: bytes, own: Item) -> bool:
     done = await _with_retries(lambda: _transact(call, look))
     if not done.succeeded:
         raise Failure(_EXPIRED)
-    if not (before := items_of(done)):
+    before = items_of(done)
+    if not before:
         return True
     watching = call.api.intervals.watch(
         before[0].key, b"", after=done.revision, previous=False, caller=call.caller
@@ -191,9 +197,12 @@ def _leave(call: Call, name: bytes, queued: PendingResult[Transacted]) -> None:
     result is not awaited: at worst, the key is deleted when its lease expires or is revoked."""
     with suppress(CallFailed):
         (own,) = items_of(queued.decode(queued.future.result()))
+        # The key has won if no key in the queue is older.
         has_won = Condition(*queue_of(name), "created", ">", own.created - 1)
+        # A newer key with the same name belongs to a later call with the same lease.
         exists = Condition(own.key, b"", "created", "=", own.created)
-        leave = Transaction((has_won,), (), (Transaction((exists,), (Remove(own.key),)),))
+        remove_own = Transaction((exists,), (Remove(own.key),))
+        leave = Transaction((has_won,), then=(), otherwise=(remove_own,))
         call.api.intervals.transact(leave, caller=_cleaner(call), timeout=call.port.timeout)
 
 

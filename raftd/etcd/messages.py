@@ -104,7 +104,8 @@ REPEATED: set[str] = set()
 
 def _add_field(message: Any, position: int, text: str) -> None:
     marked, named = text.split()
-    kind, (name, _, number) = marked.strip("|[]"), named.partition("=")
+    kind = marked.strip("|[]")
+    name, _, number = named.partition("=")
     field = message.field.add(name=name, number=int(number or position), label="LABEL_OPTIONAL")
     if marked.endswith("[]"):
         field.label = field.LABEL_REPEATED
@@ -112,9 +113,11 @@ def _add_field(message: Any, position: int, text: str) -> None:
     if marked.startswith("|"):
         field.oneof_index = 0
     if kind in _ENUMS:
-        field.type, field.type_name = field.TYPE_ENUM, f".{kind}.Value"
+        field.type = field.TYPE_ENUM
+        field.type_name = f".{kind}.Value"
     elif kind in _MESSAGES:
-        field.type, field.type_name = field.TYPE_MESSAGE, f".{kind}"
+        field.type = field.TYPE_MESSAGE
+        field.type_name = f".{kind}"
     else:
         field.type = getattr(field, f"TYPE_{kind.upper()}")
 

@@ -36,7 +36,8 @@ def key_of(request: Message) -> bytes:
 
 
 def select_of(request: Message) -> Select:
-    key, order = key_of(request), request.sort_order
+    key = key_of(request)
+    order = request.sort_order
     target: int = request.sort_target
     if not (0 <= order <= _DESCEND and 0 <= target < len(_SORTS)):
         raise Failure(status.INVALID_SORT)
@@ -57,7 +58,9 @@ def select_of(request: Message) -> Select:
 
 
 def assign_of(request: Message) -> Assign:
-    key, value, lease = key_of(request), request.value, request.lease
+    key = key_of(request)
+    value = request.value
+    lease = request.lease
     if request.ignore_value and value:
         raise Failure(status.VALUE_PROVIDED)
     if request.ignore_lease and lease:
@@ -125,21 +128,28 @@ def _changes(branch: tuple[Operation, ...]) -> tuple[set[bytes], list[Remove]]:
     transaction."""
     put: set[bytes] = set()
     removals = [each for each in branch if isinstance(each, Remove)]
-    for txn in (each for each in branch if isinstance(each, Transaction)):
-        (keys, removed), (other_keys, other_removed) = _changes(txn.then), _changes(txn.otherwise)
-        _add(keys | other_keys, put, removals)
-        removals += removed + other_removed
+    for operation in branch:
+        if isinstance(operation, Transaction):
+            # Only one of its two branches runs, so both may put the same key.
+            then_keys, then_removals = _changes(operation.then)
+            otherwise_keys, otherwise_removals = _changes(operation.otherwise)
+            _add(then_keys | otherwise_keys, put, removals)
+            removals += then_removals + otherwise_removals
     _add((each.key for each in branch if isinstance(each, Assign)), put, removals)
     return put, removals
 
 
 def _add(new: Iterable[bytes], put: set[bytes], removals: list[Remove]) -> None:
-    if not (keys := sorted(new)):
+    """Add the `new` keys to `put`. Raise Failure if one of them is already put, or is deleted."""
+    keys = sorted(new)
+    if not keys:
         return
     expected = len(put) + len(keys)
     put.update(keys)
-    if len(put) < expected or any(
-        bisect_left(keys, each.key) < bisect_left(keys, each.end or each.key + b"\0")
-        for each in removals
-    ):
+    if len(put) < expected:
         raise Failure(status.DUPLICATE_KEY)
+    for removal in removals:
+        end = removal.end or removal.key + b"\0"
+        deletes_a_key = bisect_left(keys, removal.key) < bisect_left(keys, end)
+        if deletes_a_key:
+            raise Failure(status.DUPLICATE_KEY)

@@ -82,10 +82,21 @@ class PageQueue:
 
         In a long queue, every response would otherwise start just before its timeout. Not all
         clients send their timeouts, so the last client that gave up serves as the estimate."""
-        now, waiting = trio.current_time(), [x for each in self._waiting.values() for x in each]
-        low, high = 0.5 * self._patience, 1.25 * self._patience
-        in_time = (each for each in waiting if not low < now - each.arrived < high)
-        ticket = next(in_time, None) or max(waiting, key=lambda each: each.arrived)
+        now = trio.current_time()
+        waiting: list[Ticket] = []
+        for tickets in self._waiting.values():
+            waiting += tickets
+        # A client whose response is about as old as the estimate is likely to give up soon. A
+        # client that has already waited clearly longer must have a longer timeout.
+        low = 0.5 * self._patience
+        high = 1.25 * self._patience
+        for ticket in waiting:
+            is_about_to_give_up = low < now - ticket.arrived < high
+            if not is_about_to_give_up:
+                break
+        else:
+            ticket = max(waiting, key=lambda candidate: candidate.arrived)
+        # Clients take turns, so this one moves to the end.
         self._waiting[ticket.owner] = self._waiting.pop(ticket.owner)
         self._started[ticket] = None
         return ticket

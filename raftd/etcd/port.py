@@ -101,7 +101,8 @@ class Port:
                     call.end(status.STOPPED)
 
     def _handle(self, exchange: Exchange) -> None:
-        headers, caller = exchange.headers, self.admission.caller_of(exchange.connection.client)
+        headers = exchange.headers
+        caller = self.admission.caller_of(exchange.connection.client)
         if b"origin" in headers:  # otherwise any web page could write to a port on loopback
             exchange.refuse(403, "raftd does not accept requests from web pages")
         elif exchange.path.startswith(b"/v2/"):
@@ -165,7 +166,8 @@ class Port:
         wanted = encode, revision, self.api.endpoints.term
         if wanted != self._encoded_for:
             self.header(revision)
-            self._encoded, self._encoded_for = encode(self._response), wanted
+            self._encoded = encode(self._response)
+            self._encoded_for = wanted
         return self._encoded
 
     @contextmanager
@@ -179,7 +181,8 @@ class Port:
             self._long_lived.remove(call)
 
     async def _end_unservable_calls(self) -> None:
-        endpoints, leaderless = self.api.endpoints, 0
+        endpoints = self.api.endpoints
+        leaderless = 0
         while True:
             await trio.sleep(endpoints.election_timeout)
             leaderless = 0 if endpoints.leader else leaderless + 1

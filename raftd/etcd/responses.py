@@ -99,13 +99,15 @@ def _fill(response: Message, form: _Form, found: Found) -> Message:
 def _fill_txn(response: Message, wanted: Transaction, done: Transacted) -> Message:
     response.succeeded = done.succeeded
     for operation, result in _branch(wanted, done):
-        each = response.responses.add()
+        slot = response.responses.add()
         if isinstance(result, Transacted):
             assert isinstance(operation, Transaction)
-            _fill_txn(each.response_txn, operation, result).header.SetInParent()
+            inner = _fill_txn(slot.response_txn, operation, result)
+            inner.header.SetInParent()
         else:
             form = _FORMS[type(operation)]
-            _fill(getattr(each, form.field), form, result).header.revision = done.revision
+            inner = _fill(getattr(slot, form.field), form, result)
+            inner.header.revision = done.revision
     return response
 
 
@@ -151,7 +153,8 @@ async def _reply_from_memory(call: Call, make: Callable[[], Awaitable[Pieces]]) 
 
 
 async def _pieces(call: Call, form: _Form, found: Found, header: Message) -> Pieces:
-    form.fill_counts(head := form.kind(header=header), found)
+    head = form.kind(header=header)
+    form.fill_counts(head, found)
     encode = partial(_encode_page, call, form)
     if found.listing is not None:
         deferred = streaming.Deferred(call, call.encode(head), found, encode)
@@ -159,15 +162,17 @@ async def _pieces(call: Call, form: _Form, found: Found, header: Message) -> Pie
         return [cast("bytes", deferred)]
     pages: list[Pieces] = []
     for items in _pages(found):
-        pages.append([encode(items)])
-        if not call.exchange.reserve(size := len(pages[-1][0])):
-            raise Failure(call.no_memory_for(call.exchange.unsent + size))
+        encoded = encode(items)
+        pages.append([encoded])
+        if not call.exchange.reserve(len(encoded)):
+            raise Failure(call.no_memory_for(call.exchange.unsent + len(encoded)))
         await call.turn(_CALLS_OF_PAGE)
     return _after(call, head, pages)
 
 
 def _encode_page(call: Call, form: _Form, items: Sequence[Item]) -> bytes:
-    form.fill_items(page := form.kind(), items)
+    page = form.kind()
+    form.fill_items(page, items)
     return call.encode(page)
 
 
@@ -176,7 +181,8 @@ async def _txn_pieces(call: Call, wanted: Transaction, done: Transacted, header:
     for operation, result in _branch(wanted, done):
         if isinstance(result, Transacted):
             assert isinstance(operation, Transaction)
-            field, inner = "response_txn", await _txn_pieces(call, operation, result, pb.Header())
+            field = "response_txn"
+            inner = await _txn_pieces(call, operation, result, pb.Header())
         else:
             form = _FORMS[type(operation)]
             field = form.field
@@ -202,7 +208,8 @@ def _pages(found: Found) -> Iterator[list[Item]]:
         size += len(item.key) + len(item.value) + _ITEM_BYTES
         if size >= PAGE_BYTES:
             yield page
-            page, size = [], 0
+            page = []
+            size = 0
     if page:
         yield page
 
@@ -232,7 +239,8 @@ def _fill_previous(response: Message, items: Sequence[Item]) -> None:
 
 
 def _count_range(response: Message, found: Found) -> None:
-    response.count, response.more = found.count, found.more
+    response.count = found.count
+    response.more = found.more
 
 
 def _count_deletion(response: Message, found: Found) -> None:

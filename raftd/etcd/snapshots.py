@@ -40,7 +40,8 @@ async def _send(call: Call, file: int, revision: int) -> None:
         if waiting.cancelled_caught:
             raise Failure(_NOT_READ)
         blob = await call.port.scheduler.in_thread(os.pread, file, _PIECE_BYTES, start)
-        header, left = call.port.header(revision), size - start - len(blob)
+        header = call.port.header(revision)
+        left = size - start - len(blob)
         call.send_now(
             call.encode(pb.SnapshotResponse(header=header, remaining_bytes=left, blob=blob))
         )

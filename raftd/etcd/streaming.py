@@ -87,12 +87,18 @@ class Deferred:
         return True
 
     def _send_page(self, page: Found, start: int) -> bool:
-        call, encoded = self._call, self._encode(page.items)
+        """Send the page that begins at item `start`. Return False if there is no memory for it."""
+        call = self._call
+        encoded = self._encode(page.items)
         if start:
             *pieces, last = call.join([[self._closing], [encoded]])
         else:
-            pieces, last = [], call.merge(self._head, encoded)
-        end = len(last) - (_CLOSING_BYTES if start + page.count < self._count else 0)
+            pieces = []
+            last = call.merge(self._head, encoded)
+        end = len(last)
+        has_more_pages = start + page.count < self._count
+        if has_more_pages:
+            end -= _CLOSING_BYTES
         if not call.exchange.send(*pieces, memoryview(last)[:end]):
             return False
         self._closing = bytes(last[end:])
@@ -103,18 +109,26 @@ class Deferred:
 
         `take` returns False if it is out of memory. The page is then dropped and read again later,
         because no budget would account for it in the meantime."""
-        call, start, keys, retries = self._call, 0, _PAGE_KEYS, 0
+        call = self._call
+        start = 0
+        max_keys = _PAGE_KEYS
+        retries = 0
         while start < self._count:
             await call.room()
             async with call.port.pages.page(call.ticket):
                 if not call.exchange.has_room:
                     continue  # other responses have used it up
-                page = await self._read(slice(start, start + keys), size_only)
-                taken = page.count if page is not None and take(page, start) else 0
-            del page
+                page = await self._read(slice(start, start + max_keys), size_only)
+                taken = 0
+                if page is not None and take(page, start):
+                    taken = page.count
+            del page  # free it before the next wait
             if taken:
-                start, keys, retries = start + taken, min(2 * taken, _PAGE_KEYS), 0
-            elif (retries := retries + 1) <= _RETRIES:
+                start += taken
+                max_keys = min(2 * taken, _PAGE_KEYS)
+                retries = 0
+            elif retries < _RETRIES:
+                retries += 1
                 await trio.sleep(_RETRY_INTERVAL)
             else:
                 raise Failure(_OVERLOADED)

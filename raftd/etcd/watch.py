@@ -119,7 +119,8 @@ class _Stream:
         if not self.call.exchange.hold(watcher.size):
             self._refuse(OUT_OF_MEMORY.text)
             return
-        self._next_id += not request.watch_id
+        if not request.watch_id:
+            self._next_id += 1
         self._watchers[watcher.id] = watcher
         self.notify(watcher.id, created=True)
         self.call.exchange.retain()
@@ -153,7 +154,8 @@ class _Stream:
                 not watcher.is_cancelled
                 and max(watcher.position, watcher.watch.progress) < revision
             ):
-                self._awaited, self._has_reached = watcher, trio.Event()
+                self._awaited = watcher
+                self._has_reached = trio.Event()
                 watcher.watch.report_at(revision)
                 await self._has_reached.wait()
             watcher.position = max(watcher.position, revision)
@@ -171,7 +173,8 @@ class _Stream:
 
 class _Watcher:
     def __init__(self, stream: _Stream, watch_id: int, request: Message) -> None:
-        call, start = stream.call, request.start_revision
+        call = stream.call
+        start = request.start_revision
         self.id = watch_id
         self.position: int = max(0, start - 1) if start else call.api.intervals.revision
         """All events up to this revision have been sent."""
@@ -252,7 +255,8 @@ class _Watcher:
         await stream.call.turn(2 + events.size // _BYTES_OF_CALL)
         await stream.room()
         while events.revision > stream.barrier:
-            stream.held_back.append(lifted := Signal(stream.call.port.wakeups))
+            lifted = Signal(stream.call.port.wakeups)
+            stream.held_back.append(lifted)
             await lifted.wait()
             await stream.room()
         self._send(self._with_later(events))
@@ -260,16 +264,21 @@ class _Watcher:
     def _with_later(self, events: Events) -> Events:
         """Append later revisions that are ready. As in etcd, a watch that is catching up gets
         several revisions in one response."""
-        stream, parts, left = self._stream, [*events.parts], _BATCH_BYTES - events.size
+        stream = self._stream
+        parts = list(events.parts)
+        bytes_left = _BATCH_BYTES - events.size
 
         def fits(later: Events) -> bool:
-            is_whole = len(events.parts) <= 1 and len(later.parts) <= 1
-            return is_whole and later.size < left and later.revision <= stream.barrier
+            is_fragmented = len(events.parts) > 1 or len(later.parts) > 1
+            if is_fragmented:
+                return False
+            return later.size < bytes_left and later.revision <= stream.barrier
 
         revision = events.revision
         while (later := self.watch.next_if(fits)) is not None:
             parts += later.parts
-            revision, left = later.revision, left - later.size
+            revision = later.revision
+            bytes_left -= later.size
         if revision == events.revision:
             return events
         return Events(revision, ([b"".join(stream.call.join(parts))],))

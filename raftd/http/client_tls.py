@@ -60,7 +60,8 @@ class ClientTls(Tls):
                 session = TlsSession(self.own, chain, VerifiedPeer(name))
                 why = self._trust_error(session) or self._validity_error(chain)
         except (WrongCertificate, ValueError) as error:
-            name, why = "", str(error)
+            name = ""
+            why = str(error)
         if why is not None:
             refusal = ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, why)
             refusal.reason = refusal.verify_message = why

@@ -150,7 +150,8 @@ class Http1:
 
     def send(self, event: h11.Event) -> None:
         for data in self._h11.send_with_data_passthrough(event) or ():
-            for piece in data.pieces if isinstance(data, _Chunk) else (data,):
+            pieces = data.pieces if isinstance(data, _Chunk) else (data,)
+            for piece in pieces:
                 self._output.extend(piece)
         self._connection.flush_soon()
 

@@ -79,13 +79,16 @@ class Http2:
         self.connection.close()
 
     def open(self, stream_id: int) -> Stream | None:
-        headers, held = self.headers, EXCHANGE_BYTES + 3 * self.header_bytes
+        headers = self.headers
+        held = EXCHANGE_BYTES + 3 * self.header_bytes
         if not self.connection.take(held):
             nghttp2.submit_rst_stream(self.pointer, 0, stream_id, nghttp2.REFUSED_STREAM)
             return None
-        method, path = headers.get(b":method", b""), headers.get(b":path", b"")
+        method = headers.get(b":method", b"")
+        path = headers.get(b":path", b"")
         stream = self.streams[stream_id] = Stream(self.connection, method, path, headers, held)
-        stream.session, stream.id = self, stream_id
+        stream.session = self
+        stream.id = stream_id
         self.connection.unread[stream] = None
         return stream
 
@@ -98,7 +101,8 @@ class Http2:
     def take_output(self) -> bytes:
         if self.owed:
             self._open_windows()
-        frames, frame = bytearray(), self._frame
+        frames = bytearray()
+        frame = self._frame
         send = partial(nghttp2.mem_send, self.pointer, byref(frame))
         while len(frames) < WRITE_BYTES:
             if (length := send()) > 0:
@@ -165,7 +169,8 @@ class Http2:
 
 
 def _on_begin_headers(_: int, _frame: int, session: Http2) -> int:
-    session.headers, session.header_bytes = {}, 0
+    session.headers = {}
+    session.header_bytes = 0
     return 0
 
 
@@ -188,7 +193,8 @@ def _on_header(
 
 def _on_frame(_: int, address: int, session: Http2) -> int:
     frame = nghttp2.FrameHeader.from_address(address)
-    kind, stream_id = frame.type, frame.stream_id
+    kind = frame.type
+    stream_id = frame.stream_id
     if kind > nghttp2.HEADERS:
         return 0
     stream = session.streams.get(stream_id)

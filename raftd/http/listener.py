@@ -177,7 +177,8 @@ class Listener:
         return self._http2(connection) if http2 and self._http2 else Http1(connection)
 
     def _replace(self, connection: Connection) -> None:
-        limit, host = self.budget.limits.connections, connection.client.host
+        limit = self.budget.limits.connections
+        host = connection.client.host
         self._warn("connection limit of %d reached: closing a connection from %s", limit, host)
         connection.close()
 

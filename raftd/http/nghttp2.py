@@ -33,10 +33,16 @@ LIBRARY = "libnghttp2.so.14"
 BYTES = POINTER(c_char)
 HEADERS = 1
 FLAG_END_STREAM = 1
-DATA_FLAG_EOF, DATA_FLAG_NO_END_STREAM = 1, 2
-ERR_DEFERRED, ERR_TEMPORAL_CALLBACK_FAILURE = -508, -521
-NO_ERROR, INTERNAL_ERROR, REFUSED_STREAM, ENHANCE_YOUR_CALM = 0, 2, 7, 11
-SETTINGS_MAX_CONCURRENT_STREAMS, SETTINGS_MAX_HEADER_LIST_SIZE = 3, 6
+DATA_FLAG_EOF = 1
+DATA_FLAG_NO_END_STREAM = 2
+ERR_DEFERRED = -508
+ERR_TEMPORAL_CALLBACK_FAILURE = -521
+NO_ERROR = 0
+INTERNAL_ERROR = 2
+REFUSED_STREAM = 7
+ENHANCE_YOUR_CALM = 11
+SETTINGS_MAX_CONCURRENT_STREAMS = 3
+SETTINGS_MAX_HEADER_LIST_SIZE = 6
 RESETS_AT_ONCE, RESETS_A_SECOND = 10_000, 1000
 """The rate limit for stream resets. The defaults suit browsers, but a gRPC client resets every call
 that it cancels."""
@@ -64,7 +70,8 @@ class _Field(Structure):
 def _function(name: str, *arguments: Any, result: Any = c_int) -> Any:
     """Bind a library function. Its first argument, a pointer, is omitted from `arguments`."""
     function = getattr(_library, f"nghttp2_{name}")
-    function.argtypes, function.restype = (c_void_p, *arguments), result
+    function.argtypes = (c_void_p, *arguments)
+    function.restype = result
     return function
 
 
@@ -116,7 +123,8 @@ class DataProvider(Structure):
 def callbacks(**functions: Callable[..., int]) -> c_void_p:
     made = _new("session_callbacks")
     for name, function in functions.items():
-        _kept.append(callback := _CALLBACKS[name](function))
+        callback = _CALLBACKS[name](function)
+        _kept.append(callback)
         _function(f"session_callbacks_set_{name}_callback", c_void_p, result=None)(made, callback)
     return made
 

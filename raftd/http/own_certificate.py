@@ -26,7 +26,8 @@ from raftd.wire.address import Address, AddressError
 
 FILE = "port-authority"
 FAILURES = CredentialsError, StorageError
-VALID_DAYS, RENEWED_DAYS = 90, 60
+VALID_DAYS = 90
+RENEWED_DAYS = 60
 _MAX_ADDRESSES = 100
 _MAX_ROUTES_BYTES = 1 << 20
 
@@ -82,7 +83,8 @@ class OwnCertificate:
             (place / "ca.key").write_text(self._authority.key)
             authority.issue_for_server(place, "raftd", sorted(hosts), VALID_DAYS)
             self.pair = _pair(place, "raftd")
-        self._hosts, self._made = hosts, now
+        self._hosts = hosts
+        self._made = now
         return True
 
     @contextmanager

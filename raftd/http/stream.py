@@ -48,7 +48,8 @@ class Stream(Exchange):
     def respond_briefly(self, headers: Headers, body: bytes, trailers: Headers) -> None:
         if not self.is_gone:
             self.has_begun = self.is_gone = True
-            self.brief, self.trailers = body, trailers
+            self.brief = body
+            self.trailers = trailers
             self._submit(200, headers, _PROVIDER)
 
     def _respond(self, status: int, headers: Headers, body: Pieces, trailers: Headers) -> None:
@@ -88,7 +89,8 @@ class Stream(Exchange):
         self.connection.flush_soon()
 
     def close(self) -> None:
-        self.output, self.brief = _NO_OUTPUT, b""
+        self.output = _NO_OUTPUT
+        self.brief = b""
         super().close()
 
 
