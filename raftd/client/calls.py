@@ -185,7 +185,8 @@ def session(
         parameters |= {"ttl_ms": round(ttl * 1000), "reserve_ms": int(reserve * 1000)}
     if request is not None:
         file = request.file and resume is None
-        process, holders = wire(request.process), None if request.holders == 1 else request.holders
+        process = wire(request.process)
+        holders = None if request.holders == 1 else request.holders
         parameters |= _specified(
             lock=wire(request.lock), holders=holders, process=process, file=file, keep=request.keep
         )
@@ -223,11 +224,10 @@ def _changes(operation: Operation) -> bool:
 
 
 def _transaction(transaction: Txn) -> Parameters:
-    return {
-        "compare": [_comparison(each) for each in transaction.compare],
-        "then": [_operation(each) for each in transaction.then],
-        "otherwise": [_operation(each) for each in transaction.otherwise],
-    }
+    compare = [_comparison(comparison) for comparison in transaction.compare]
+    then = [_operation(operation) for operation in transaction.then]
+    otherwise = [_operation(operation) for operation in transaction.otherwise]
+    return {"compare": compare, "then": then, "otherwise": otherwise}
 
 
 def _comparison(compare: Compare) -> Parameters:
@@ -292,7 +292,8 @@ def _result(fields: Parameters) -> Result:
 
 
 def _lease_state(reply: Parameters) -> LeaseState:
-    ttl, until = _number(reply, "ttl_ms") / 1000, _number(reply, "until_ms") / 1000
+    ttl = _number(reply, "ttl_ms") / 1000
+    until = _number(reply, "until_ms") / 1000
     waiting, token = (
         None if reply.get(name) is None else _number(reply, name) for name in ("waiting", "token")
     )

@@ -28,7 +28,8 @@ from raftd.errors import EXPIRED, Busy, CallFailed, LeaseLost, NoQuorum, Outcome
 
 REVOKE_TIMEOUT_S = 1.0
 SESSION_TTL_S = 15.0
-MIN_TTL_S, MAX_TTL_S = 1.0, 60.0
+MIN_TTL_S = 1.0
+MAX_TTL_S = 60.0
 RESERVE_S = 1.0
 MAX_RESERVE_S = 10.0
 POLL_S = 1.0
@@ -244,7 +245,8 @@ class AsyncSession:
     def _handle_reply(self, reply: Reply) -> None:
         """Record a reply, keeping the latest `until`: a restarted daemon can report an earlier time
         than its predecessor did, and both are valid."""
-        state, until = _SESSION.answer(reply.parameters), self._state.until
+        state = _SESSION.answer(reply.parameters)
+        until = self._state.until
         self._state = state if state.until >= until else replace(state, until=until)
         self._is_stale = self._state.until <= boot_time()
 

@@ -48,13 +48,18 @@ class AsyncLock(AsyncSession):
         """Open a session and acquire the lock. Queue again if an outage ends the session.
 
         Raises CallFailed, in particular TimedOut if the lock is not free within `wait` seconds."""
-        request, missing = LockRequest(name, this_process(), holders), f'lock "{text(name)}"'
-        deadline, delay_s = pool.deadline(wait, missing), 0.0
+        request = LockRequest(name, this_process(), holders)
+        missing = f'lock "{text(name)}"'
+        deadline = pool.deadline(wait, missing)
+        delay_s = 0.0
         while True:
-            lock, is_held = None, False
+            lock = None
+            is_held = False
             try:
                 lock = await cls.open(pool, reserve, timeout, request, ttl=ttl)
-                if is_held := await lock.acquire(0 if deadline.is_within(0) else deadline.left()):
+                seconds_left = 0 if deadline.is_within(0) else deadline.left()
+                is_held = await lock.acquire(seconds_left)
+                if is_held:
                     return lock
                 break
             except Refused as error:  # a restored cluster grants no leases at first
@@ -63,12 +68,15 @@ class AsyncLock(AsyncSession):
                 with suppress(*OUTAGE_ERRORS):  # a removed node also refuses reads
                     await pool.do(get(name, None, stale=False), timeout)
             except (SessionLost, *OUTAGE_ERRORS):
-                if wait == 0 or not (lock._had_outage if lock else pool.has_connected):  # noqa: SLF001
+                # Only an outage is waited out. A daemon that was never reached is an error.
+                is_outage = lock._had_outage if lock else pool.has_connected  # noqa: SLF001
+                if wait == 0 or not is_outage:
                     raise
             finally:
                 if lock is not None and not is_held:
                     await lock.aclose()
-            await pool.sleep(delay_s := outage_delay(delay_s, deadline))
+            delay_s = outage_delay(delay_s, deadline)
+            await pool.sleep(delay_s)
             timeout = deadline.limit(timeout or pool.timeout)
         raise pool.deadline(wait, missing).passed()
 

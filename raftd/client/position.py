@@ -58,7 +58,8 @@ class Position:
         key = calls.text(self._key)
         events = [_as_event(item) for item in self._found if self._prefix or item.key == key]
         self._revision = page.revision
-        self._keys, self._found = None, []
+        self._keys = None
+        self._found = []
         return Change(page.revision, tuple(events), resync=True)
 
     def stream(self) -> Call[Change]:

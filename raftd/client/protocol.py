@@ -117,7 +117,8 @@ def _parse(message: bytes) -> tuple[str | None, dict[str, Any], bool]:
         raise ProtocolViolation(f"a reply is not JSON: {message[:60]!r}") from None
     if not isinstance(reply, dict):
         raise ProtocolViolation(f"a reply is not a JSON object: {message[:60]!r}")
-    error, parameters = reply.get("error"), reply.get("parameters")
+    error = reply.get("error")
+    parameters = reply.get("parameters")
     if parameters is None:
         parameters = {}
     if not isinstance(parameters, dict) or not (

@@ -62,8 +62,11 @@ class AsyncWatch:
 
     async def _read(self, seconds: float) -> Change | None:
         """Send the position's call unless it is pending, and process its next reply, if any."""
-        pool, position, change = self._pool, self._position, None
-        page, stream = position.newest() or position.next_call(), position.stream()
+        pool = self._pool
+        position = self._position
+        page = position.newest() or position.next_call()  # None if the watch follows its stream
+        stream = position.stream()
+        change = None
         if self._connection is None:
             self._reply_due = pool.deadline(pool.timeout)
             call = replace(page, parameters=page.within(pool.timeout)) if page else stream
@@ -78,12 +81,13 @@ class AsyncWatch:
                 change = take(page.answer(reply))
         except TimedOut:
             if page is not None:  # only a stream may be silent indefinitely
-                self._reply_due.left()
+                self._reply_due.left()  # raises TimedOut if the reply is overdue
                 return None
         except CallError as error:
             await self._disconnect()
             position.refused(error)
-        self._delay_s, self._is_reported = 0.0, False
+        self._delay_s = 0.0
+        self._is_reported = False
         return change
 
     def __aiter__(self) -> Self:

@@ -179,11 +179,13 @@ class Connection:
 
     def _begin_some(self) -> int:
         """Start calls while there is room. Returns how many."""
-        pending, replies = self._pending, self._replies
+        pending = self._pending
+        replies = self._replies
         if len(pending) == 1 and not (self._running or replies.held):
             self._begin(pending.popleft())  # an idle connection always has room for one call
             return 1
-        most, room = replies.most, min(_TURN, self._free_slots())
+        most = replies.most
+        room = min(_TURN, self._free_slots())
         count = 0
         while count < room and pending and replies.held < most:
             count += 1

@@ -72,7 +72,8 @@ class _Parser:
         methods: dict[str, tuple[_Fields, _Fields]] = {}
         errors: dict[str, _Fields] = {}
         while self._next:
-            kind, member = self._name(), self._name()
+            kind = self._name()
+            member = self._name()
             if member in methods or member in errors or member in self._types:
                 raise self._wrong(f"a name other than {member}")
             match kind:

@@ -239,7 +239,8 @@ class Replies:
                         sent = socket.send_fds(self._socket, [unsent], files)
                     else:
                         sent = self._socket.send(unsent)
-                    unsent, files = unsent[sent:], ()
+                    unsent = unsent[sent:]
+                    files = ()
                 except BlockingIOError:
                     with trio.move_on_after(timeout) as scope:
                         await trio.lowlevel.wait_writable(self._socket)

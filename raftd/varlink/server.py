@@ -159,7 +159,8 @@ class _Server:
             with sock, suppress(OSError):  # the client may have left
                 sock.send(message.encode_error(self._too_many))
             return
-        call, budget = Call(Caller.of(owner)), self._budget
+        call = Call(Caller.of(owner))
+        budget = self._budget
         connection = Connection(
             sock, owner, self._handlers, call, budget.limits, budget.memory, budget.poller
         )

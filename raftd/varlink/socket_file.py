@@ -96,7 +96,8 @@ def check(path: Path, group: str | None) -> None:
     groups = {*os.getgroups(), *os.getgrouplist(node_user(), os.getegid())}
     if os.geteuid() and own not in groups:
         raise SocketError(path, _NOT_IN_GROUP.format(group))
-    if not os.access(parent := next(filter(Path.exists, path.parents)), os.W_OK | os.X_OK):
+    parent = next(filter(Path.exists, path.parents))  # the start creates the missing directories
+    if not os.access(parent, os.W_OK | os.X_OK):
         raise SocketError(path, f"{parent} is not writable{_ONLY_FOR_THE_SERVICE}")
 
 

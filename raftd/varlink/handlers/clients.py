@@ -31,10 +31,10 @@ class MembersAndClients(MembersWithKeys):
         if_changed: bool | None,
     ) -> Reply:
         wanted = Client(
-            () if certificates is None else certificates_in(certificates),
-            all is True,
-            tuple(sorted({from_base64("read", each) for each in read or ()})),
-            tuple(sorted({from_base64("write", each) for each in write or ()})),
+            certificates=() if certificates is None else certificates_in(certificates),
+            all=all is True,
+            read=_prefixes("read", read),
+            write=_prefixes("write", write),
             common_name=common_name is True,
         )
         timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
@@ -51,14 +51,22 @@ class MembersAndClients(MembersWithKeys):
 
     async def list_clients(self, call: Call, stale: bool | None, timeout_ms: int | None) -> Reply:
         timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
-        found = await self._clients.listed(stale=stale is True, caller=call.caller, timeout=timeout)
-        return {"clients": [_as_reply(*each) for each in found.items()]}
+        clients = await self._clients.listed(
+            stale=stale is True, caller=call.caller, timeout=timeout
+        )
+        return {"clients": [_as_reply(name, client) for name, client in clients.items()]}
 
     async def list_authorities(self, call: Call, timeout_ms: int | None) -> Reply:
         timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
-        found = await self._clients.authorities(caller=call.caller, timeout=timeout)
-        rows = [{"member": name, "certificate": found[name] or None} for name in sorted(found)]
+        pems = await self._clients.authorities(caller=call.caller, timeout=timeout)
+        rows = [{"member": name, "certificate": pems[name] or None} for name in sorted(pems)]
         return {"authorities": rows}
+
+
+def _prefixes(parameter: str, encoded: list[str] | None) -> tuple[bytes, ...]:
+    """Decode a list of prefixes, and return them sorted and without duplicates."""
+    prefixes = {from_base64(parameter, text) for text in encoded or ()}
+    return tuple(sorted(prefixes))
 
 
 def _as_reply(name: str, client: Client) -> Reply:

@@ -34,7 +34,11 @@ def to_txn(
 def reply(txn: Txn, outcome: Outcome) -> Reply:
     """Return the reply if the comparison succeeded, or else raise CallError (CompareFailed)."""
     if outcome.succeeded:
-        return {"revision": outcome.revision, "existed": txn.compare[0].operand != 0}
+        # A missing key passes only the comparison with revision 0.
+        existed = txn.compare[0].operand != 0
+        return {"revision": outcome.revision, "existed": existed}
     items = outcome.results[0].items
-    revision, value = (items[0].modified, items[0].value) if items else (0, None)
-    raise CallError(f"{KV}.CompareFailed", {"revision": revision, "value": value})
+    current: dict[str, object] = {"revision": 0, "value": None}
+    if items:
+        current = {"revision": items[0].modified, "value": items[0].value}
+    raise CallError(f"{KV}.CompareFailed", current)

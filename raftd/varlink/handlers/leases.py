@@ -136,7 +136,8 @@ def _held(held: LeaseValidity) -> Reply:
 
 
 def _state(session: Session) -> Reply:
-    held, place = _held(session.held), session.place
+    held = _held(session.held)
+    place = session.place
     if session.is_direct:
         held = {**held, "direct": True}
     if place is None:

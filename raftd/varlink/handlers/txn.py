@@ -81,34 +81,48 @@ def to_txn(
     """
     if where.count(".txn.") >= MAX_DEPTH:
         raise Invalid(TOO_DEEP)
+    comparisons = []
+    for number, comparison in enumerate(compare or ()):
+        comparisons.append(_compare(comparison, f"{where}compare[{number}]"))
     return Txn(
-        tuple(_compare(each, f"{where}compare[{n}]") for n, each in enumerate(compare or ())),
-        tuple(_operation(each, f"{where}then[{n}]") for n, each in enumerate(then or ())),
-        tuple(_operation(each, f"{where}otherwise[{n}]") for n, each in enumerate(otherwise or ())),
+        tuple(comparisons), _branch(then, f"{where}then"), _branch(otherwise, f"{where}otherwise")
     )
 
 
+def _branch(given: list[Operation] | None, where: str) -> tuple[commands.Operation, ...]:
+    operations = []
+    for number, operation in enumerate(given or ()):
+        operations.append(_operation(operation, f"{where}[{number}]"))
+    return tuple(operations)
+
+
 def _compare(given: Compare, where: str) -> commands.Compare:
+    """Convert a comparison. Raises CallError unless it has exactly one subject."""
     sign = given.sign or "="
-    found: list[commands.Compare] = []
+    comparisons: list[commands.Compare] = []
     if given.value is not None:
-        found.append(commands.Compare(given.key, "value", sign, given.value))
+        comparisons.append(commands.Compare(given.key, "value", sign, given.value))
     if given.absent:
-        found.append(commands.Compare(given.key, "created", sign, 0))
+        comparisons.append(commands.Compare(given.key, "created", sign, 0))
     for subject in _NUMBERS:
         number = getattr(given, subject)
         if number is not None:
-            found.append(commands.Compare(given.key, subject, sign, number))
-    if len(found) != 1:
+            comparisons.append(commands.Compare(given.key, subject, sign, number))
+    if len(comparisons) != 1:
         raise invalid(where)
-    return found[0]
+    return comparisons[0]
 
 
 def _operation(given: Operation, where: str) -> commands.Operation:
+    """Convert an operation. Raises CallError unless it has one kind and only that kind's fields."""
     values = msgspec.structs.asdict(given).items()
     present = {name for name, value in values if value is not None and value is not False}
     kinds = present & _ALLOWED_FIELDS.keys()
-    if len(kinds) != 1 or not present - kinds <= _ALLOWED_FIELDS[min(kinds)]:
+    if len(kinds) != 1:
+        raise invalid(where)
+    (kind,) = kinds
+    other_fields = present - kinds
+    if not other_fields <= _ALLOWED_FIELDS[kind]:
         raise invalid(where)
     if given.limit is not None and not given.prefix:
         raise invalid(where)
@@ -127,31 +141,37 @@ def _operation(given: Operation, where: str) -> commands.Operation:
 
 
 def reply(outcome: Outcome) -> Reply:
-    found = {
+    fields: dict[str, object] = {
         "succeeded": outcome.succeeded,
         "revision": outcome.revision,
         "failed": outcome.failed,
-        "results": [_done(each) for each in outcome.results],
+        "results": [_done(result) for result in outcome.results],
     }
-    return {**found, "results_lost": outcome.results_lost} if outcome.results_lost else found
+    if outcome.results_lost:
+        fields["results_lost"] = outcome.results_lost
+    return fields
 
 
 def _done(done: Done) -> Reply:
-    found = {
-        "items": [item(each) for each in done.items],
+    fields: dict[str, object] = {
+        "items": [item(stored) for stored in done.items],
         "more": done.more,
         "deleted": done.deleted,
     }
-    return found if done.txn is None else {**found, "txn": reply(done.txn)}
+    if done.txn is not None:
+        fields["txn"] = reply(done.txn)
+    return fields
 
 
-def item(found: Item) -> Reply:
-    reply = {
-        "key": found.key,
-        "value": found.value,
-        "created": found.created,
-        "modified": found.modified,
-        "version": found.version,
-        "revision": found.modified,
+def item(stored: Item) -> Reply:
+    fields = {
+        "key": stored.key,
+        "value": stored.value,
+        "created": stored.created,
+        "modified": stored.modified,
+        "version": stored.version,
+        "revision": stored.modified,
     }
-    return reply if not found.lease else {**reply, "lease": found.lease}
+    if stored.lease:
+        fields["lease"] = stored.lease
+    return fields
