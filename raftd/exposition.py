@@ -31,10 +31,10 @@ class _Collector:
         self._metrics = metrics
 
     def collect(self) -> Iterator[prometheus_client.Metric]:
-        for each in self._metrics:
-            name = each["name"].removesuffix("_total")
-            family = prometheus_client.Metric(name, each["help"], each["kind"])
-            for sample in each["samples"]:
+        for metric in self._metrics:
+            name = metric["name"].removesuffix("_total")
+            family = prometheus_client.Metric(name, metric["help"], metric["kind"])
+            for sample in metric["samples"]:
                 family.add_sample(sample["name"], sample["labels"], sample["value"])
             yield family
 

@@ -49,7 +49,8 @@ def ordered(findings: Iterable[Finding]) -> tuple[Finding, ...]:
     for each code and subject is kept."""
     ranks = {code: rank for rank, code in enumerate(CODES)}
     first: dict[tuple[int, str], Finding] = {}
-    for each in findings:
-        first.setdefault((ranks.get(each.code, len(ranks)), each.subject), each)
-    found = [first[key] for key in sorted(first)]
-    return tuple(sorted(found, key=lambda each: each.severity != CRITICAL))
+    for candidate in findings:
+        rank = ranks.get(candidate.code, len(ranks))  # a newer member may report an unknown code
+        first.setdefault((rank, candidate.subject), candidate)
+    by_rank = [first[key] for key in sorted(first)]
+    return tuple(sorted(by_rank, key=lambda kept: kept.severity != CRITICAL))

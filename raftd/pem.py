@@ -105,7 +105,8 @@ def _decode(label: str, body: str, *, is_closed: bool) -> Block:
         raise PemError("its END line is missing")
     headers = ""
     if _kind(label) == PRIVATE_KEY and (found := _ENCRYPTION.match(body)):
-        headers, body = f"{found[1]}\n{found[2]}\n\n", body[found.end() :]
+        headers = f"{found[1]}\n{found[2]}\n\n"
+        body = body[found.end() :]
     try:
         der = binascii.a2b_base64(_visible(body), strict_mode=True)
     except binascii.Error:

@@ -64,6 +64,10 @@ subjectKeyIdentifier = hash
 authorityKeyIdentifier = keyid
 """
 _ALWAYS = "19700101000000Z", "99991231235959Z"
+# The positions of fields in a line of openssl's database. See `revoke`.
+_STATE = 0
+_REVOKED_AT = 2
+_SUBJECT = 5
 
 
 class NotIssued(CredentialsError):
@@ -134,12 +138,13 @@ def revoke(place: Path, names: tuple[str, ...]) -> None:
     database = place / "ca.issued"
     lines = [line.split("\t") for line in database.read_text().splitlines()]
     for name in names:
-        found = [line for line in lines if line[5] == f"/CN={name}"]
-        if not found:
+        issued = [line for line in lines if line[_SUBJECT] == f"/CN={name}"]
+        if not issued:
             raise NotIssued(f"{database}: this CA has not issued a certificate for {name}")
-        for line in found:
-            if line[0] == "V":
-                line[0], line[2] = "R", _time(-BACKDATED_S)[2:]
+        for line in issued:
+            if line[_STATE] == "V":
+                line[_STATE] = "R"
+                line[_REVOKED_AT] = _time(-BACKDATED_S)[2:]  # the year has two digits here
     with _scratch(place, NAME) as scratch:
         (scratch / "issued").write_text("".join("\t".join(line) + "\n" for line in lines))
         # The list never expires, so nobody has to renew it.

@@ -147,7 +147,8 @@ class _Reading:
 
     def config(self, top: dict[str, Any] | None = None) -> Config:
         top = top or self._decode(self._content())
-        declared, limited = top.pop("members", None), top.pop("limits", {})
+        declared = top.pop("members", None)
+        limited = top.pop("limits", {})
         tls = top.pop("tls", None)
         etcd = self._etcd(top.pop("etcd", {}))
         metrics = self._metrics(top.pop("metrics", {}))
@@ -252,7 +253,8 @@ class _Reading:
         and a configured value that is too large is reported."""
         if not {"log_tail_bytes", "snapshot_log_bytes"} <= limits.keys():
             return
-        tail, whole = limits["log_tail_bytes"], limits["snapshot_log_bytes"]
+        tail = limits["log_tail_bytes"]
+        whole = limits["snapshot_log_bytes"]
         if not given:
             limits["log_tail_bytes"] = min(tail, whole // 2)
         elif tail > whole // 2:
@@ -343,7 +345,8 @@ class _Reading:
         key = "heartbeat_interval_ms"
         if not {key, "election_timeout_ms"} <= values.keys():
             return
-        heartbeat, shortest = values[key], values["election_timeout_ms"][0]
+        heartbeat = values[key]
+        shortest = values["election_timeout_ms"][0]
         if heartbeat >= shortest:
             self._problem(
                 key,

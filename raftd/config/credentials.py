@@ -224,15 +224,16 @@ def _self_test(own: Credentials, crl_file: Path | None) -> None:
     """Check that the node would accept itself. With `crl_file`, check revocation instead of dates.
 
     Raises OSError, _OtherName, CredentialsError."""
-    server, client = (
-        context_of(protocol, own) for protocol in (ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT)
-    )
-    for context in (server, client) if crl_file else ():
-        try:
-            refuse_revoked(context, own.revoked or "")
-        except ssl.SSLError as error:
-            raise CredentialsError(f"{crl_file}: has a corrupt revocation list; {_COPY}") from error
-        context.verify_flags |= x509.NO_CHECK_TIME
+    server = context_of(ssl.PROTOCOL_TLS_SERVER, own)
+    client = context_of(ssl.PROTOCOL_TLS_CLIENT, own)
+    if crl_file:
+        for context in (server, client):
+            try:
+                refuse_revoked(context, own.revoked or "")
+            except ssl.SSLError as error:
+                problem = f"{crl_file}: has a corrupt revocation list; {_COPY}"
+                raise CredentialsError(problem) from error
+            context.verify_flags |= x509.NO_CHECK_TIME
     certificate = handshake(server, client, own.name).getpeercert()
     assert certificate is not None
     common_names = x509.common_names(certificate)
@@ -244,7 +245,8 @@ def handshake(
     server: ssl.SSLContext, client: ssl.SSLContext, name: str | None = None
 ) -> ssl.SSLObject:
     """Connect the two in memory and return the client's end. Raises ssl.SSLError if one refuses."""
-    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    there = ssl.MemoryBIO()
+    back = ssl.MemoryBIO()
     dialling = client.wrap_bio(back, there, server_hostname=name)
     unfinished = [dialling, server.wrap_bio(there, back, server_side=True)]
     while unfinished:

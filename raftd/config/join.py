@@ -42,15 +42,19 @@ def configuration_file(
 
     `settings` are those that must be the same on all hosts and differ from their defaults. Their
     values are integers or lists of integers."""
-    assignments = [f"{key} = {json.dumps(value)}" for key, value in settings.items()]
-    limits = [line for line in assignments if line.startswith("limits.")]
     lines = [
         f"# /etc/raftd/{name}.toml on the host of {name}. For this node only, and only once: if",
         "# its data is lost, remove the member and add it again.",
         f'name = "{name}"',
         f'join = "{join}"',
-        *(line for line in assignments if line not in limits),
     ]
+    limits = []
+    for key, value in settings.items():
+        assignment = f"{key} = {json.dumps(value)}"
+        if key.startswith("limits."):
+            limits.append(assignment.removeprefix("limits."))
+        else:
+            lines.append(assignment)
     own = address.parse(members[name])
     lines += _plaintext(own, [url for member, url in members.items() if member != name])
     if own.is_encrypted:
@@ -58,7 +62,7 @@ def configuration_file(
             f"# Put ca.pem, {name}.pem and {name}.key into tls/ beside it (raftd certificates)."
         )
     if limits:
-        lines += ["", "[limits]", *(line.removeprefix("limits.") for line in limits)]
+        lines += ["", "[limits]", *limits]
     lines += ["", "[members]"]
     lines += [f"{toml_key(member)} = {json.dumps(url)}" for member, url in sorted(members.items())]
     return "\n".join(lines) + "\n"

@@ -52,11 +52,15 @@ class Lifetime(msgspec.Struct, frozen=True):
 
 def warnings(lifetimes: Iterable[Lifetime], now: float) -> list[str]:
     """Return the warnings that are due, ordered by expiry."""
-    best: dict[Hashable, Lifetime] = {}
-    for each in sorted(lifetimes, key=lambda each: (each.is_valid(now), each.end)):
-        best[each.identity] = each
-    found = (each.warning(now) for each in sorted(best.values(), key=lambda each: each.end))
-    return [each for each in found if each]
+    # Of the renewals of one certificate, only the best counts: a valid one with the latest expiry.
+    worst_first = sorted(lifetimes, key=lambda lifetime: (lifetime.is_valid(now), lifetime.end))
+    best = {lifetime.identity: lifetime for lifetime in worst_first}
+    messages = []
+    for lifetime in sorted(best.values(), key=lambda lifetime: lifetime.end):
+        message = lifetime.warning(now)
+        if message:
+            messages.append(message)
+    return messages
 
 
 def summary(messages: list[str]) -> str | None:
@@ -68,9 +72,13 @@ def summary(messages: list[str]) -> str | None:
 @lru_cache(maxsize=8)
 def of_chain(file: str, pem: str, remedy: str = _RELOAD) -> tuple[Lifetime, ...]:
     """Return the lifetimes of this node's certificate and of the CAs that follow it in its file."""
-    own, signers = _certificates(pem)[:1], _certificates(pem)[1:]
-    first = (Lifetime(file, f"{file}: certificate", e.start, e.end, remedy) for e in own)
-    return (*first, *(_of_authority(file, each) for each in signers))
+    certificates = _certificates(pem)
+    if not certificates:
+        return ()
+    own, *signers = certificates
+    lifetimes = [Lifetime(file, f"{file}: certificate", own.start, own.end, remedy)]
+    lifetimes += [_of_authority(file, signer) for signer in signers]
+    return tuple(lifetimes)
 
 
 @lru_cache(maxsize=8)

@@ -18,7 +18,12 @@ class Metrics(msgspec.Struct, frozen=True):
 
 def _listen(value: object) -> tuple[Url, ...]:
     """Parse one address or a list of addresses. Raises InvalidSetting."""
-    given = [] if value == "" else value if isinstance(value, list) else [value]
+    if value == "":
+        given = []
+    elif isinstance(value, list):
+        given = value
+    else:
+        given = [value]
     if not all(isinstance(each, str) for each in given):
         raise InvalidSetting(f"{show(value)} is not an address; {_EXAMPLE}")
     try:

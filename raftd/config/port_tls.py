@@ -29,7 +29,8 @@ def warnings(
     settings: Etcd, files: Credentials, others: Iterable[lifetimes.Lifetime], now: float
 ) -> list[str]:
     """Return the warnings about `files`, the result of `read`, and about the `others` in use."""
-    ca_file, trusted = str(settings.ca_file), files.authority
+    ca_file = str(settings.ca_file)
+    trusted = files.authority
     used = (
         *lifetimes.of_chain(str(settings.cert_file), files.certificate),
         *lifetimes.of_authorities(ca_file, trusted),

@@ -21,7 +21,9 @@ from raftd.wire import address
 from raftd.wire.address import MAX_SOCKET_PATH_BYTES
 
 _NAME = re.compile(r"[A-Za-z0-9._-]{1,63}")
-KiB, MiB, GiB = 1 << 10, 1 << 20, 1 << 30
+KiB = 1 << 10
+MiB = 1 << 20
+GiB = 1 << 30
 Check = Callable[[object], object]
 
 

@@ -19,7 +19,13 @@ import msgspec
 
 from raftd import pem
 
-_INTEGER, _UTC_TIME, _GENERALIZED_TIME, _SEQUENCE, _VERSION = 0x02, 0x17, 0x18, 0x30, 0xA0
+# The tags of ASN.1 elements.
+_INTEGER = 0x02
+_UTC_TIME = 0x17
+_GENERALIZED_TIME = 0x18
+_SEQUENCE = 0x30
+_VERSION = 0xA0
+
 NO_CHECK_TIME = 0x200000
 """OpenSSL's X509_V_FLAG_NO_CHECK_TIME, for which Python has no name."""
 _COMMON_NAME = b"\x55\x04\x03"
@@ -68,47 +74,57 @@ def blocks(text: str, kind: str) -> list[bytes]:
 
     raftd cannot apply the trust settings of a TRUSTED CERTIFICATE, so it omits such a certificate
     unless the settings allow both ends of a TLS connection."""
-    found = []
+    ders = []
     for block in pem.blocks(text, kind):
         if block.label != pem.TRUSTED_CERTIFICATE:
-            found.append(block.der)
+            ders.append(block.der)
             continue
-        settings = block.der[_span(block.der, 0)[1] :]
+        _, certificate_end = _span(block.der, 0)
+        settings = block.der[certificate_end:]
         if _allows_tls(settings):
-            found.append(block.der.removesuffix(settings))
-    return found
+            ders.append(block.der.removesuffix(settings))
+    return ders
 
 
 def _allows_tls(settings: bytes) -> bool:
-    """Check OpenSSL's X509_CERT_AUX: optional lists of trusted and of rejected uses."""
-    uses = {
-        tag: {use for _, use in _elements(value)}
-        for _, fields in _elements(settings)
-        for tag, value in _elements(fields)
-        if tag in {_SEQUENCE, _REJECTED_USES}
-    }
-    trusted, rejected = uses.get(_SEQUENCE, _TLS_USES), uses.get(_REJECTED_USES, set())
-    return (_ANY_USE in trusted or trusted >= _TLS_USES) and not rejected & {_ANY_USE, *_TLS_USES}
+    """Return whether trust settings allow both ends of a TLS connection.
+
+    The settings are OpenSSL's X509_CERT_AUX: optional lists of trusted and of rejected uses."""
+    trusted = _TLS_USES
+    rejected: set[bytes] = set()
+    for _, fields in _elements(settings):
+        for tag, value in _elements(fields):
+            if tag == _SEQUENCE:
+                trusted = {use for _, use in _elements(value)}
+            elif tag == _REJECTED_USES:
+                rejected = {use for _, use in _elements(value)}
+    is_trusted = _ANY_USE in trusted or trusted >= _TLS_USES
+    is_rejected = _ANY_USE in rejected or not rejected.isdisjoint(_TLS_USES)
+    return is_trusted and not is_rejected
 
 
 def certificate(der: bytes) -> Certificate:
+    """Parse a certificate (section 4.1)."""
     fields = (value for tag, value in _signed(der) if tag != _VERSION)
     serial, _, issuer, validity, subject, key, *_ = fields
-    start, end = (_time(*each) for each in _elements(validity))
+    start, end = (_time(tag, value) for tag, value in _elements(validity))
     return Certificate(serial, _name(issuer), _name(subject), key, start, end, _title(subject))
 
 
 def revocation_list(der: bytes) -> RevocationList:
+    """Parse a revocation list (section 5.1). Its end and its entries are optional."""
     fields = _signed(der)
-    _, issuer, *entries = (value for tag, value in fields if tag == _SEQUENCE)
-    start, *end = (_time(*each) for each in fields if each[0] in {_UTC_TIME, _GENERALIZED_TIME})
-    serials = frozenset(
-        value
-        for _, entry in _elements(b"".join(entries))
-        for tag, value in _elements(entry)
-        if tag == _INTEGER
-    )
-    return RevocationList(_name(issuer), start, min(end, default=math.inf), serials, _title(issuer))
+    sequences = [value for tag, value in fields if tag == _SEQUENCE]
+    _algorithm, issuer, *entries = sequences
+    times = [_time(tag, value) for tag, value in fields if tag in {_UTC_TIME, _GENERALIZED_TIME}]
+    start, *next_update = times
+    end = min(next_update, default=math.inf)
+    serials = set()
+    for _, entry in _elements(b"".join(entries)):
+        for tag, value in _elements(entry):
+            if tag == _INTEGER:
+                serials.add(value)
+    return RevocationList(_name(issuer), start, end, frozenset(serials), _title(issuer))
 
 
 def _time(tag: int, value: bytes) -> float:
@@ -123,10 +139,10 @@ def _name(der: bytes) -> bytes:
     """Normalize a distinguished name for comparison (section 7.1).
 
     Encoding, case, repeated spaces and the order of attributes within one part are ignored."""
-    parts = [
-        sorted((kind, _prepared(tag, value)) for kind, tag, value in _attributes(part))
-        for _, part in _elements(der)
-    ]
+    parts = []
+    for _, part in _elements(der):
+        attributes = [(kind, _prepared(tag, value)) for kind, tag, value in _attributes(part)]
+        parts.append(sorted(attributes))
     return msgspec.msgpack.encode(parts)
 
 
@@ -147,10 +163,15 @@ def _is_ignored(character: str) -> bool:
 
 def _title(name: bytes) -> str:
     """Return the last common name, or else the last value, in a form that is safe to print."""
-    values = [each for _, part in _elements(name) for each in _attributes(part)]
-    chosen = [each for each in values if each[0] == _COMMON_NAME] or values
-    text = "".join(v.decode(_ENCODINGS.get(tag, "ascii"), "replace") for _, tag, v in chosen[-1:])
-    return "".join(each if each.isprintable() else "?" for each in text[:_MAX_TITLE])
+    last_value = ""
+    last_common_name = None
+    for _, part in _elements(name):
+        for kind, tag, value in _attributes(part):
+            last_value = value.decode(_ENCODINGS.get(tag, "ascii"), "replace")
+            if kind == _COMMON_NAME:
+                last_common_name = last_value
+    text = last_value if last_common_name is None else last_common_name
+    return "".join(char if char.isprintable() else "?" for char in text[:_MAX_TITLE])
 
 
 def _attributes(part: bytes) -> Iterator[tuple[bytes, int, bytes]]:
@@ -162,7 +183,12 @@ def _attributes(part: bytes) -> Iterator[tuple[bytes, int, bytes]]:
 
 def common_names(details: Mapping[str, Any]) -> list[str]:
     """Return the subject's common names. `details` is the result of `getpeercert`."""
-    return [value for part in details["subject"] for key, value in part if key == "commonName"]
+    names = []
+    for part in details["subject"]:
+        for key, value in part:
+            if key == "commonName":
+                names.append(value)
+    return names
 
 
 def load_key(context: ssl.SSLContext, certificate: str, key: str) -> None:

@@ -18,7 +18,10 @@ from raftd.node.node import Node
 from raftd.storage.files import REAL_FILES
 
 log = logging.getLogger("raftd.daemon")
-POLL_S, POLL_WITHOUT_PORT_S, HUNG_S = 2.0, 10.0, 30.0
+POLL_S = 2.0
+POLL_WITHOUT_PORT_S = 10.0
+HUNG_S = 30.0
+"""An access to the file that takes longer is reported as a disk that does not respond."""
 
 
 class BundleFile:
@@ -47,13 +50,15 @@ class BundleFile:
 
     def _warning(self) -> str | None:
         why = "the disk does not respond" if trio.current_time() > self._hung_at else self._error
-        return why and f"cannot provide the CA bundle for etcd clients in {self._path}: {why}"
+        if not why:
+            return why
+        return f"cannot provide the CA bundle for etcd clients in {self._path}: {why}"
 
     async def _update(self, api: Api) -> None:
         # A node that is behind must not replace a newer file, so a quorum confirms each change.
         for stale in (True, False):
-            found = await authorities(api.store, api.endpoints, TIMEOUT, stale=stale)
-            pem = b"".join(found.values())
+            by_member = await authorities(api.store, api.endpoints, TIMEOUT, stale=stale)
+            pem = b"".join(by_member.values())
             self._hung_at = trio.current_time() + HUNG_S
             if not pem or await self._in_thread(self._is_current, pem):
                 return
@@ -71,9 +76,11 @@ class BundleFile:
         return True
 
     def _write(self, pem: bytes) -> None:
-        with (new := self._path.with_suffix(".new")).open("wb") as file:
+        new = self._path.with_suffix(".new")
+        with new.open("wb") as file:
             new.chmod(0o644)
             file.write(pem)
             file.flush()
             os.fsync(file)
-        REAL_FILES.fsync_dir(new.replace(self._path).parent)
+        new.replace(self._path)
+        REAL_FILES.fsync_dir(self._path.parent)

@@ -6,7 +6,7 @@ Call it in a thread. It opens neither the log nor the state.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from shlex import quote
 
@@ -31,8 +31,11 @@ _RUNBOOK = 'follow "Data files were deleted" in troubleshooting/runbooks.md in r
 def findings(
     config: Config, disk: Disk, state: SqliteState, keys: KeyStore, is_serving: bool = True
 ) -> Iterator[Finding]:
-    """Raises OSError or StorageError if the result is unknown."""
-    name, authority = config.name, disk.path / _AUTHORITY
+    """Yield a finding for the most serious problem with the data files, if there is one.
+
+    Raises OSError or StorageError if the result is unknown."""
+    name = config.name
+    authority = disk.path / _AUTHORITY
     has_authority = config.etcd.is_encrypted and not config.etcd.cert_file
     denied = next(_inaccessible(disk, [authority] if has_authority else []), None)
     lost: list[str] = []
@@ -44,7 +47,7 @@ def findings(
         if not (lost or denied):
             raise
     if lost:
-        more = f", and {len(lost) - 1} more" if lost[1:] else ""
+        more = f", and {len(lost) - 1} more" if len(lost) > 1 else ""
         cause = (
             f"the running node has lost data files ({lost[0]}{more}). Do not stop the node, because"
             f" it may have the last copy. Save a backup, and then {_RUNBOOK}"
@@ -68,30 +71,40 @@ def findings(
 
 def _inaccessible(disk: Disk, more: list[Path]) -> Iterator[Path]:
     """Yield the existing paths that a start would have to use, but could not."""
-    top, both = disk.path, os.R_OK | os.W_OK
-    files = [*(top / each for each in _FILES), *more]
-    files += [top / "wal" / each.file for each in disk.segments()]
-    if (snapshot := disk.snapshot_file) is not None:
+    top = disk.path
+    directories = [top / name for name in _DIRECTORIES]
+    files = [top / name for name in _FILES] + more
+    files += [top / "wal" / segment.file for segment in disk.segments()]
+    snapshot = disk.snapshot_file
+    if snapshot is not None:
         files += [snapshot, snapshot.with_suffix(".meta")]
-    for paths, mode in (
-        (reversed(top.parents), os.X_OK),
-        ([top / each for each in _DIRECTORIES], both | os.X_OK),
-        ([*files, *errors.files(top / "state/kv.db")], both),
-    ):
-        for path in paths:  # The node may create or delete a file between these tests.
-            if path.exists() and not os.access(path, mode) and path.exists():
-                yield path
+    state_files = errors.files(top / "state/kv.db")
+    yield from _without_access(reversed(top.parents), os.X_OK)
+    yield from _without_access(directories, os.R_OK | os.W_OK | os.X_OK)
+    yield from _without_access([*files, *state_files], os.R_OK | os.W_OK)
     yield from filter(Path.is_symlink, files)
 
 
+def _without_access(paths: Iterable[Path], mode: int) -> Iterator[Path]:
+    for path in paths:
+        # The running node may create or delete a file at any moment, and `access` also fails for a
+        # missing file. The file must therefore exist both before and after that test.
+        if path.exists() and not os.access(path, mode) and path.exists():
+            yield path
+
+
 def _denied(name: str, top: Path, path: Path) -> Finding:
-    user, shown = credentials.node_user(), quote(str(top))
+    user = credentials.node_user()
+    shown = quote(str(top))
     why = f"the user {user} cannot read and write {path}"
     command = f"chown -R {quote(user)}: {shown} && chmod -R u+rwX {shown}"
     if path in top.parents:
-        why, command = f"the user {user} cannot enter {path}", f"chmod a+x {quote(str(path))}"
+        why = f"the user {user} cannot enter {path}"
+        command = f"chmod a+x {quote(str(path))}"
     elif path.is_symlink() and not path.is_dir():
-        why, command = f"{path} is a symbolic link; put the file itself there", f"ls -lR {shown}"
+        why = f"{path} is a symbolic link; put the file itself there"
+        command = f"ls -lR {shown}"
     # At each start, systemd corrects the owner and mode of this one directory.
-    is_corrected = str(path) == os.environ.get("STATE_DIRECTORY")
-    return (next_start.unknown if is_corrected else next_start.fails)(name, why, command)
+    if str(path) == os.environ.get("STATE_DIRECTORY"):
+        return next_start.unknown(name, why, command)
+    return next_start.fails(name, why, command)

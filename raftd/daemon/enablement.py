@@ -19,29 +19,49 @@ _AT_BOOT = (_ETC, "run/systemd/generator", "usr/local/lib/systemd/system", "lib/
 
 
 def findings(name: str, *, is_alone: bool) -> Iterator[Finding]:
-    """Raises OSError if the result is unknown."""
-    if not (own_id := os.environ.get("INVOCATION_ID")):
+    """Yield a finding if a unit is masked or not enabled. Raises OSError if that is unknown.
+
+    `name` is the node's name, and `is_alone` says that it is the only member."""
+    own_id = os.environ.get("INVOCATION_ID")
+    if not own_id:
         return
+    running = _running_units()
+    nodes = [unit for unit in running if unit.startswith("raftd@")]
+    own = [unit for unit in nodes if units.invocation(unit) == own_id]
+    if not own:  # this process is not a raftd@ service
+        return
+    if is_alone and not _wanted_by(own[0]):  # somebody is only trying raftd out
+        return
+    daemons = own + [unit for unit in running if unit.startswith(_DAEMONS)]
+    wanted_by = {unit: _wanted_by(unit) for unit in daemons}
+    # The target must be enabled too if it starts one of the units, or will after the repair.
+    if any(by in {_TARGET, ""} for by in wanted_by.values()):
+        wanted_by[_TARGET] = _wanted_by(_TARGET)
+    slices = [file.name for file in (units.ROOT / _ETC).glob("system-raftd*.slice")]
+    masked: set[str] = set()
+    for unit in (*wanted_by, *slices):
+        masked.update(_masks(unit))
+    disabled = [unit for unit, by in wanted_by.items() if not by]
+    if masked or disabled:
+        yield _not_enabled(name, sorted(masked), disabled)
+
+
+def _running_units() -> list[str]:
+    """Return raftd's running units. systemd keeps a link "invocation:UNIT" for each of them."""
     links = (units.ROOT / "run/systemd/units").glob("invocation:raftd*")
-    running = sorted(each.name.partition(":")[2] for each in links)
-    own = [u for u in running if u.startswith("raftd@") and units.invocation(u) == own_id]
-    if not own or (is_alone and not _wanted_by(own[0])):  # not a service, or only a trial
-        return
-    daemons = own + [each for each in running if each.startswith(_DAEMONS)]
-    wanted = {each: _wanted_by(each) for each in daemons}
-    if any(by in {_TARGET, ""} for by in wanted.values()):
-        wanted[_TARGET] = _wanted_by(_TARGET)
-    slices = [each.name for each in (units.ROOT / _ETC).glob("system-raftd*.slice")]
-    faults = {
-        "unmask": sorted({mask for each in (*wanted, *slices) for mask in _masks(each)}),
-        "enable": [each for each, by in wanted.items() if not by],
-    }
-    states = [f"{each} is masked" for each in faults["unmask"]]
-    states += [f"{each} is not enabled" for each in faults["enable"]]
-    if states:
-        steps = [join(["systemctl", verb, *names]) for verb, names in faults.items() if names]
-        cause = f"not all of raftd's units would start at boot: {', '.join(states)}"
-        yield finding("unit-not-enabled", name, cause, " && ".join(steps), name)
+    return sorted(link.name.partition(":")[2] for link in links)
+
+
+def _not_enabled(name: str, masked: list[str], disabled: list[str]) -> Finding:
+    states = [f"{unit} is masked" for unit in masked]
+    states += [f"{unit} is not enabled" for unit in disabled]
+    steps = []
+    if masked:
+        steps.append(join(["systemctl", "unmask", *masked]))
+    if disabled:
+        steps.append(join(["systemctl", "enable", *disabled]))
+    cause = f"not all of raftd's units would start at boot: {', '.join(states)}"
+    return finding("unit-not-enabled", name, cause, " && ".join(steps), name)
 
 
 def _wanted_by(unit: str) -> str:
@@ -59,8 +79,10 @@ def _wanted_by(unit: str) -> str:
 
 def _masks(unit: str) -> Iterator[str]:
     """Yield the unit or its template if it is masked: an empty file, or a link to /dev/null."""
-    for each in (unit, f"{unit.partition('@')[0]}@.service"):
-        if (file := units.ROOT / _ETC / each).exists():
+    template = f"{unit.partition('@')[0]}@.service"
+    for name in (unit, template):
+        file = units.ROOT / _ETC / name
+        if file.exists():
             if not file.stat().st_size:
-                yield each
+                yield name
             return

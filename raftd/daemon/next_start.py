@@ -50,14 +50,16 @@ class NextStart:
         self, members: Configuration, keys: KeyStore, in_use: Credentials | None
     ) -> Iterator[Finding]:
         """Yield the first obstacle, if any. Raises an exception if the result is unknown."""
-        name, source = self._running.name, self._running.source
+        name = self._running.name
+        source = self._running.source
         command = f"editor {quote(str(source))}"
         try:
             config = configuration.load(source)
             self._check_places(config)
             require_address(config, members)
             self._check_certificates(own_keys.effective(config, keys), in_use)
-            self._check_addresses(config, members)
+            self._check_listeners(config)
+            self._check_member_addresses(config, members)
         except _FAILURES as error:
             if _errno(error) in _TRANSIENT:
                 raise
@@ -74,7 +76,8 @@ class NextStart:
         running = self._running
         if config.name != running.name:
             raise ConfigError([f"{config.source}: name: the data belongs to {running.name}"])
-        new, old = config.data_dir, running.data_dir
+        new = config.data_dir
+        old = running.data_dir
         if new != old and not (new.exists() and old.exists() and new.samefile(old)):
             advice = "undo the change, or stop the node and move the data"
             raise ConfigError([f"{config.source}: data_dir: the data is in {old}; {advice}"])
@@ -82,11 +85,18 @@ class NextStart:
             socket_file.check(config.socket, config.socket_group)
 
     def _check_certificates(self, config: Config, in_use: Credentials | None) -> None:
-        tls, port = config.tls, config.etcd
-        paths = [port.ca_file, port.cert_file, port.key_file] if port.is_encrypted else []
-        paths += [tls.ca_file, tls.cert_file, tls.key_file, tls.crl_file] if tls else []
-        stamps = [*map(_stamp, filter(None, paths))], time.time() // _CERTIFICATES_S
-        if (current := (config, in_use, stamps)) == self._verified:
+        """Load the certificates, unless the same files have passed recently."""
+        tls = config.tls
+        port = config.etcd
+        paths: list[Path | None] = []
+        if port.is_encrypted:
+            paths += [port.ca_file, port.cert_file, port.key_file]
+        if tls:
+            paths += [tls.ca_file, tls.cert_file, tls.key_file, tls.crl_file]
+        stamps = [_stamp(path) for path in paths if path]
+        period = time.time() // _CERTIFICATES_S
+        current = config, in_use, stamps, period
+        if current == self._verified:
             return
         port_tls.read(port, config.peers_ca)
         own = credentials.load(tls, config.name) if tls else None
@@ -97,24 +107,34 @@ class NextStart:
             _check_trust(own, in_use)
         self._verified = current
 
-    def _check_addresses(self, config: Config, members: Configuration) -> None:
-        """Test the addresses that have changed since the start."""
-        running, before = self._running, _listeners(self._running)
-        for each in _listeners(config) - before:
+    def _check_listeners(self, config: Config) -> None:
+        """Try to listen on the addresses that were added since the start."""
+        before = _listeners(self._running)
+        for listener in _listeners(config) - before:
             try:
-                if not each.is_name:
-                    listening.bind(each)[0].close()
+                if not listener.is_name:
+                    listening.bind(listener)[0].close()
             except CannotListen as error:
                 if _errno(error) == errno.EADDRNOTAVAIL:  # the node would wait for the address
                     raise Uncertain(f"{config.source}: {error}") from None
-                if all(each.port != own.port for own in before):
+                # If the running node itself uses the port, the port will be free after a restart.
+                is_own_port = any(listener.port == own.port for own in before)
+                if not is_own_port:
                     raise
-        # The other members' addresses in the file apply only until the first membership change.
+
+    def _check_member_addresses(self, config: Config, members: Configuration) -> None:
+        """Raise Uncertain if the file has a new address that the cluster does not know."""
+        if len(members.members) <= 1:
+            return
+        running = self._running
         changes = [(config.name, config.listen, running.listen)]
+        # The other members' addresses in the file apply only until the first membership change.
         if members == self._initial:
-            changes += [(n, url, running.members.get(n, "")) for n, url in config.members.items()]
-        for name, new, old in changes if len(members.members) > 1 else ():
-            if new not in {old, known := members.addresses.get(name, new)}:
+            for name, url in config.members.items():
+                changes.append((name, url, running.members.get(name, "")))
+        for name, new, old in changes:
+            known = members.addresses.get(name, new)
+            if new not in {old, known}:
                 raise Uncertain(
                     f"{config.source} now has {new} for {name}, but the cluster knows {name} at"
                     f" {known}. Undo the change, or apply it with `raftctl restart`"
@@ -158,16 +178,22 @@ def _check_trust(new: Credentials, in_use: Credentials) -> None:
 
 
 def _listeners(config: Config) -> set[address.Address]:
-    peers = [address.parse(config.listen)] if config.listen else []
-    return {each for each in (*peers, *config.etcd.listen, *config.metrics.listen) if not each.path}
+    """Return the network addresses on which a node with this configuration listens."""
+    listeners: list[address.Address] = []
+    if config.listen:
+        listeners.append(address.parse(config.listen))
+    listeners += config.etcd.listen
+    listeners += config.metrics.listen
+    return {listener for listener in listeners if not listener.path}
 
 
 def _stamp(path: Path) -> object:
+    """Return a value that changes when the file is replaced or modified."""
     try:
-        found = path.stat()
+        status = path.stat()
     except OSError as error:
         return error.errno
-    return found.st_ino, found.st_ctime_ns, found.st_size, found.st_mode
+    return status.st_ino, status.st_ctime_ns, status.st_size, status.st_mode
 
 
 def _errno(error: BaseException) -> int | None:

@@ -32,7 +32,8 @@ class Recording:
         self._node: Node | None = None
 
     def start(self, node: Node) -> None:
-        disk, recorder = node.core.disk, node.recorder
+        disk = node.core.disk
+        recorder = node.recorder
         owner = disk.identity.cluster_id + disk.identity.node_id
         self._file = EventFile(disk.path / "events", owner)
         self._scheduler: Scheduler = node.core.scheduler
@@ -66,7 +67,8 @@ class Recording:
     def _write(self) -> None:
         if self._is_writing or not self._unsaved:
             return
-        self._is_writing, end = True, self._next
+        self._is_writing = True
+        end = self._next
 
         def written(result: Future[None]) -> None:
             self._is_writing = False
@@ -92,7 +94,8 @@ class Recording:
 @contextmanager
 def recording() -> Iterator[Recording]:
     """Yield a `Recording`. On exit, record the exception, if any, and write the unsaved events."""
-    kept, failure = Recording(), None
+    kept = Recording()
+    failure = None
     try:
         yield kept
     except Exception as error:

@@ -69,26 +69,32 @@ class Rehearsal:
 
     def _start(self) -> None:
         if self._done is None:
-            self._done, self._began_at = trio.Event(), trio.current_time()
+            self._done = trio.Event()
+            self._began_at = trio.current_time()
             self._node.core.scheduler.in_task(self._update, self._done)
 
     async def _update(self, done: trio.Event) -> None:
-        found: list[Finding] = []
+        """Examine the files in a thread, log the new findings, and remember all of them."""
+        findings: list[Finding] = []
         try:  # The node must be able to stop while a file system hangs.
-            await trio.to_thread.run_sync(found.extend, self._examine(), abandon_on_cancel=True)
+            await trio.to_thread.run_sync(findings.extend, self._examine(), abandon_on_cancel=True)
         except Exception as error:  # a diagnosis must never terminate the node
-            found.append(self._unknown(str(error)))
-        for each in found:
-            if all(each.code != known.code for known in self._found):
-                level = logging.CRITICAL if each.severity == CRITICAL else logging.WARNING
-                log.log(level, "%s", each.cause)
-        self._found, self._done = found, None
-        self._node.core.health.set_data_lost(is_lost=any(e.code == "data-deleted" for e in found))
+            findings.append(self._unknown(str(error)))
+        known_codes = {finding.code for finding in self._found}
+        for finding in findings:
+            if finding.code not in known_codes:
+                level = logging.CRITICAL if finding.severity == CRITICAL else logging.WARNING
+                log.log(level, "%s", finding.cause)
+        self._found = findings
+        self._done = None
+        is_lost = any(finding.code == "data-deleted" for finding in findings)
+        self._node.core.health.set_data_lost(is_lost=is_lost)
         done.set()
 
     def _examine(self) -> Iterator[Finding]:
         """Yield the findings about the files. This runs in a thread."""
-        core, keys = self._node.core, self._node.peers.trusted.store
+        core = self._node.core
+        keys = self._node.peers.trusted.store
         if core.state.is_removed:
             return
         members = core.state.configuration

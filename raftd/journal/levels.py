@@ -137,7 +137,8 @@ class _Lines(logging.StreamHandler):  # type: ignore[type-arg]
                 super().emit(record)
         # Formatting a traceback reads source files.
         elif WRITER.is_busy or record.exc_info or not self._send(record):
-            record.msg, record.args = record.getMessage(), ()
+            record.msg = record.getMessage()
+            record.args = ()
             if self._dropped:
                 record.msg += f" (dropped {self._dropped} earlier messages: the log was blocked)"
             self._dropped = 0 if WRITER.add(partial(self._write, record)) else self._dropped + 1

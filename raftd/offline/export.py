@@ -55,7 +55,8 @@ def _export(backup: Path, file: Path) -> dict[str, object]:
         offline.open_input(backup) as opened,
         TemporaryDirectory(prefix=".raftd-export-", dir=file.parent) as scratch,
     ):
-        state, part = Path(scratch, "state"), Path(scratch, "snapshot")
+        state = Path(scratch, "state")
+        part = Path(scratch, "snapshot")
         BackupSource(opened).copy_state(state, "reading ")
         part.touch(0o600)
         with naming(file), part.open("r+b") as written:

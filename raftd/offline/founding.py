@@ -62,7 +62,8 @@ def new_cluster_id(config: Config, info: Backup, first_index: int) -> bytes:
 def write_backup(files: Files, snapshot: Path, file: BinaryIO, info: Backup) -> None:
     """Write a backup of the `snapshot` in `files` to `file`, and sync it. The size and checksum in
     `info` are filled in here."""
-    digest, size = hashlib.sha256(), 0
+    digest = hashlib.sha256()
+    size = 0
     handle = files.open(snapshot)
     try:
         with naming(snapshot):

@@ -12,7 +12,7 @@ import msgspec
 from raftd.config import say
 from raftd.exit_status import ExitStatus
 from raftd.offline import offline
-from raftd.offline.membership import require_key
+from raftd.offline.membership import newest, require_key
 from raftd.offline.stopped import Stopped
 from raftd.offline.survey import SegmentScan, Survey, entries_in, survey
 from raftd.raft.log import Entry, EntryType
@@ -55,7 +55,8 @@ def inspect(directory: Path, wanted: str | None, as_json: bool) -> None:
     bounds = _range(wanted) if wanted is not None else None
     with offline.exit_statuses(), offline.open_stopped(directory) as stopped:
         found = survey(stopped.files, stopped.directory)
-        loaded, fault = None, None
+        loaded = None
+        fault = None
         try:
             loaded = stopped.load()
             require_key(stopped, loaded)
@@ -75,9 +76,9 @@ def _show(stopped: Stopped, found: Survey, loaded: DirectoryContents | None) -> 
     pairs = [("Directory", str(stopped.path)), *_identity_rows(found)]
     if loaded is not None:
         pairs += _log_rows(stopped, loaded)
-    for each in found.snapshots:
-        size = f"{each.metadata.size} bytes" if each.metadata is not None else "damaged"
-        pairs.append(("Snapshot", f"up to entry {each.index} of term {each.term}, {size}"))
+    for snapshot in found.snapshots:
+        size = f"{snapshot.metadata.size} bytes" if snapshot.metadata is not None else "damaged"
+        pairs.append(("Snapshot", f"up to entry {snapshot.index} of term {snapshot.term}, {size}"))
     pairs += [("Unused", str(path)) for path in found.leftovers]
     offline.print_rows(pairs)
     if found.segments:
@@ -118,8 +119,9 @@ def _identity_rows(found: Survey) -> list[tuple[str, str]]:
             ("Cluster", identity.cluster_id.hex()),
         ]
     if found.hard_state is not None:
-        vote = found.hard_state.voted_for
-        text = f"{found.hard_state.current_term}, {f'voted for {vote}' if vote else 'no vote'}"
+        voted_for = found.hard_state.voted_for
+        vote = f"voted for {voted_for}" if voted_for else "no vote"
+        text = f"{found.hard_state.current_term}, {vote}"
         if found.one_slot_only:
             text += " (one of the two copies is corrupt)"
         pairs.append(("Term", text))
@@ -127,9 +129,7 @@ def _identity_rows(found: Survey) -> list[tuple[str, str]]:
 
 
 def _log_rows(stopped: Stopped, loaded: DirectoryContents) -> list[tuple[str, str]]:
-    members = loaded.snapshot.configuration
-    if loaded.recovery.log.configurations and loaded.recovery.restart_at is None:
-        members = loaded.recovery.log.configurations[-1][1]
+    members = newest(loaded)
     urls = {name: members.addresses.get(name) or "no address" for name in members.members}
     pairs = [("Members", ", ".join(f"{name} at {url}" for name, url in urls.items()))]
     if loaded.first_index > loaded.last_index:
@@ -143,16 +143,15 @@ def _log_rows(stopped: Stopped, loaded: DirectoryContents) -> list[tuple[str, st
     ]
 
 
-def _segment_row(each: SegmentScan) -> list[str]:
-    has_entries = each.first_index <= each.last_index
-    return [
-        each.path.name,
-        f"{each.first_index}-{each.last_index}" if has_entries else "-",
-        str(each.last_term) if has_entries else "-",
-        str(each.end),
-        str(each.size),
-        each.state if not each.torn else f"an unfinished write of {each.torn} bytes at its end",
-    ]
+def _segment_row(segment: SegmentScan) -> list[str]:
+    entries = term = "-"
+    if segment.first_index <= segment.last_index:
+        entries = f"{segment.first_index}-{segment.last_index}"
+        term = str(segment.last_term)
+    state = segment.state
+    if segment.torn:
+        state = f"an unfinished write of {segment.torn} bytes at its end"
+    return [segment.path.name, entries, term, str(segment.end), str(segment.size), state]
 
 
 def _show_entries(
@@ -163,12 +162,10 @@ def _show_entries(
     An overwritten entry appears before the entry that replaced it. Exit with an error if the
     directory is intact and contains none of the entries.
     """
-    lines = [
-        entry_row(entry)
-        for segment in found.segments
-        for entry in entries_in(stopped.files, segment)
-        if first <= entry.index <= last
-    ]
+    lines = []
+    for segment in found.segments:
+        entries = entries_in(stopped.files, segment)
+        lines += [entry_row(entry) for entry in entries if first <= entry.index <= last]
     if not lines and loaded is not None:
         which = f"entry {first}" if first == last else f"entries {first} to {last}"
         has = f"has entries {loaded.first_index} to {loaded.last_index}"
@@ -180,7 +177,8 @@ def _show_entries(
 
 def entry_row(entry: Entry) -> list[str]:
     """Return the table cells for one entry: index, term, time, kind, who and what."""
-    who, what = "-", "a new leader begins its term"
+    who = "-"
+    what = "a new leader begins its term"
     if entry.type is EntryType.COMMAND:
         command, what = replay.describe(entry, describe.describe)
         if command is not None:
@@ -216,33 +214,44 @@ def _user(uid: int) -> str:
 
 
 def _json(found: Survey, loaded: DirectoryContents | None, fault: Exception | None) -> str:
-    document = found.document
-    value: dict[str, Any] = {
+    """Return the output of --json. A field is null if its file could not be read."""
+    fields: dict[str, Any] = {
         "whole": fault is None and not found.faults,
         "fault": None if fault is None else str(fault),
-        "node": document.identity.name if document else None,
-        "cluster_id": document.identity.cluster_id.hex() if document else None,
-        "term": found.hard_state.current_term if found.hard_state else None,
-        "voted_for": found.hard_state.voted_for if found.hard_state else None,
-        "first_index": loaded.first_index if loaded else None,
-        "last_index": loaded.last_index if loaded else None,
-        "last_term": loaded.last_term if loaded else None,
-        "notes": loaded.recovery.notes if loaded else [],
-        "faults": [str(each) for each in found.faults],
-        "segments": [
-            {
-                "file": each.path.name,
-                "first_index": each.first_index,
-                "last_index": each.last_index,
-                "used_bytes": each.end,
-                "size_bytes": each.size,
-                "state": each.state,
-            }
-            for each in found.segments
-        ],
-        "snapshots": [
-            {"index": each.index, "term": each.term, "whole": each.fault is None}
-            for each in found.snapshots
-        ],
+        "node": None,
+        "cluster_id": None,
+        "term": None,
+        "voted_for": None,
+        "first_index": None,
+        "last_index": None,
+        "last_term": None,
+        "notes": [],
     }
-    return msgspec.json.encode(value).decode()
+    if found.document:
+        fields["node"] = found.document.identity.name
+        fields["cluster_id"] = found.document.identity.cluster_id.hex()
+    if found.hard_state:
+        fields["term"] = found.hard_state.current_term
+        fields["voted_for"] = found.hard_state.voted_for
+    if loaded:
+        fields["first_index"] = loaded.first_index
+        fields["last_index"] = loaded.last_index
+        fields["last_term"] = loaded.last_term
+        fields["notes"] = loaded.recovery.notes
+    fields["faults"] = [str(error) for error in found.faults]
+    fields["segments"] = [
+        {
+            "file": segment.path.name,
+            "first_index": segment.first_index,
+            "last_index": segment.last_index,
+            "used_bytes": segment.end,
+            "size_bytes": segment.size,
+            "state": segment.state,
+        }
+        for segment in found.segments
+    ]
+    fields["snapshots"] = [
+        {"index": snapshot.index, "term": snapshot.term, "whole": snapshot.fault is None}
+        for snapshot in found.snapshots
+    ]
+    return msgspec.json.encode(fields).decode()

@@ -18,7 +18,8 @@ def newest(loaded: DirectoryContents) -> Configuration:
 
 def require_key(stopped: Stopped, loaded: DirectoryContents) -> None:
     """Raise DirectoryMismatch if the node has lost its key, which no repair can restore."""
-    store, members = KeyStore(stopped.path, stopped.files), newest(loaded)
+    store = KeyStore(stopped.path, stopped.files)
+    members = newest(loaded)
     try:
         if store.load().key is not None or not members.keys or members.with_authority:
             return

@@ -86,7 +86,8 @@ class _Migration:
             self._stopped.directory.store(marked)
 
     def _advance(self, machine: SqliteState, index: int) -> None:
-        file, in_snapshot = self._found.snapshot_file, self._found.snapshot.last_included_index
+        file = self._found.snapshot_file
+        in_snapshot = self._found.snapshot.last_included_index
         if file is not None and machine.last_applied < in_snapshot:
             restoring.restore(machine, file, in_snapshot)
 

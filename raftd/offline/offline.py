@@ -45,16 +45,19 @@ def become_owner_of(directory: Path) -> None:
     """
     if os.geteuid() != 0:
         return
-    existing = [each.lstat() for each in (directory, *directory.parents) if os.path.lexists(each)]
-    owner = next((each.st_uid for each in existing if each.st_uid != 0), 0)
+    nearest_first = [directory, *directory.parents]
+    owners = [path.lstat().st_uid for path in nearest_first if os.path.lexists(path)]
+    owner = next((uid for uid in owners if uid != 0), 0)
     if owner == 0:
         return
     try:
         user = pwd.getpwuid(owner)
-        name, group = user.pw_name, user.pw_gid
+        name = user.pw_name
+        group = user.pw_gid
         os.initgroups(name, group)
     except KeyError:
-        name, group = str(owner), _NO_GROUP
+        name = str(owner)
+        group = _NO_GROUP
         os.setgroups([])
     os.setgid(group)
     os.setuid(owner)
@@ -126,7 +129,9 @@ def print_rows(pairs: Sequence[tuple[str, str]]) -> None:
 
 def print_table(titles: Sequence[str], lines: Sequence[Sequence[str]]) -> None:
     """Print a table. A title that begins with a space marks a right-aligned column."""
-    cells = [[title.strip() for title in titles], *[[escape(each) for each in x] for x in lines]]
+    header = [title.strip() for title in titles]
+    body = [list(map(escape, line)) for line in lines]
+    cells = [header, *body]
     widths = [max(len(line[number]) for line in cells) for number in range(len(titles))]
     for line in cells:
         parts = [

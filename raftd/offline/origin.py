@@ -69,9 +69,11 @@ class _Log(msgspec.Struct):
 def examine(found: DirectoryContents, read: Read) -> Origin:
     """Determine which release wrote the data, and which commands were skipped. This changes
     nothing. Raises NotSupported, and whatever `read` raises."""
-    path, tables = found.directory.path, KeyValueTables()
+    path = found.directory.path
+    tables = KeyValueTables()
     old_state = database.format_of(path / "state" / "kv.db", tables) == formats.FIRST_RELEASE
-    in_state, in_snapshot = offline.last_applied(path), found.snapshot.last_included_index
+    in_state = offline.last_applied(path)
+    in_snapshot = found.snapshot.last_included_index
     applied = max(in_state, in_snapshot)
     if found.document.migrated:
         return Origin(applied, old_state)
@@ -82,11 +84,14 @@ def examine(found: DirectoryContents, read: Read) -> Origin:
     if stops_second_at and not old_state and in_state >= max(stops_second_at, log.old):
         return Origin(applied)  # it was migrated before, and 0.1.0 has run on the result
     if stops_second_at or (old_state and not (log.old and log.new_check)):
-        skipped = Skipped(False, log.new_before_old) if log.new_before_old else None
-        return Origin(applied, True, skipped)
+        skipped = None
+        if log.new_before_old:
+            skipped = Skipped(of_first_release=False, last=log.new_before_old)
+        return Origin(applied, first_release=True, skipped=skipped)
     if log.old and (log.new or applied >= log.old):
-        return Origin(applied, False, Skipped(True, log.old))
-    return Origin(applied, bool(log.old))
+        skipped = Skipped(of_first_release=True, last=log.old)
+        return Origin(applied, first_release=False, skipped=skipped)
+    return Origin(applied, first_release=bool(log.old))
 
 
 def _scan(found: DirectoryContents, read: Read, *, full: bool) -> _Log:
@@ -94,13 +99,17 @@ def _scan(found: DirectoryContents, read: Read, *, full: bool) -> _Log:
     with an entry of the second release."""
     log = _Log()
     for entry in _entries(found, read):
-        is_old, is_check = _is_old(entry), entry.type is EntryType.CHECK
+        is_old = _is_old(entry)
+        is_check = entry.type is EntryType.CHECK
         if is_old:
-            log.old, log.new_before_old = entry.index, log.new
-            log.old_check = entry.index if is_check else log.old_check
+            log.old = entry.index
+            log.new_before_old = log.new
+            if is_check:
+                log.old_check = entry.index
         elif is_old is not None:
             log.new = entry.index
-            log.new_check = entry.index if is_check else log.new_check
+            if is_check:
+                log.new_check = entry.index
             if not (full or log.old):
                 break
     return log

@@ -164,8 +164,9 @@ def _data_rows(plan: Plan, directory: Path) -> list[tuple[str, str]]:
 
 def _member_rows(plan: Plan, *, has_keys: bool) -> list[tuple[str, str]]:
     """Return the rows that describe what happens to the members."""
+    others = [name for name in plan.members if name != plan.node]
     excluded = [("Excluded", "no other members")]
-    if others := [name for name in plan.members if name != plan.node]:
+    if others:
         excluded = [
             ("Excluded", f"{', '.join(others)}. Stop these nodes first: if a majority of the old"),
             ("", "cluster keeps running, services can run in both clusters"),
@@ -199,7 +200,8 @@ def _recover(
         addresses={plan.node: members.addresses.get(plan.node, "")},
         revoked=members.revoked,
     )
-    store, keyring = KeyStore(stopped.path / replacing.NEW, stopped.files), None
+    store = KeyStore(stopped.path / replacing.NEW, stopped.files)
+    keyring = None
     invited: dict[str, str] = {}
     if members.keys:
         if not members.has(plan.node):
@@ -211,7 +213,8 @@ def _recover(
         old = KeyStore(stopped.path, stopped.files)
         if stopped.files.size(old.path) is None:
             old.save(Keyring())  # or a resumed replacement would mistake the new file for the old
-        key, now_ms = store.new_key(plan.node), time.time_ns() // 1_000_000
+        key = store.new_key(plan.node)
+        now_ms = time.time_ns() // 1_000_000
         learners = set(members.learners) - set(members.promotions)
         single, keyring, invited = tokens.found(plan.node, key, members.addresses, now_ms, learners)
     first_index = founding.first_index(plan.last_index, time.time_ns())

@@ -198,12 +198,13 @@ def _first_corrupt(segments: tuple[SegmentScan, ...], first: int, error: Directo
     """Return the position of the first segment that is corrupt or out of sequence, or else of the
     last segment."""
     for number in range(first, len(segments)):
-        each, before = segments[number], segments[number - 1] if number > first else None
-        if each.fault is not None or error.file == each.path:
+        segment = segments[number]
+        if segment.fault is not None or error.file == segment.path:
             return number
-        if before is None or before.header is None or each.header is None:
+        previous = segments[number - 1] if number > first else None
+        if previous is None or previous.header is None or segment.header is None:
             continue
-        if each.header.sequence != before.header.sequence + 1:
+        if segment.header.sequence != previous.header.sequence + 1:
             return number
     return len(segments) - 1
 
@@ -211,13 +212,13 @@ def _first_corrupt(segments: tuple[SegmentScan, ...], first: int, error: Directo
 def _last_known(found: Survey) -> int:
     """Return the highest log index that any file in the directory refers to."""
     closed = found.document.closed if found.document is not None else None
-    last = [each.last_index for each in found.segments] + [each.index for each in found.snapshots]
-    last += [
-        each.fault.last_index or 0
-        for each in found.segments
-        if isinstance(each.fault, DirectoryDamaged)
-    ]
-    return max([0 if closed is None else closed.last_index, *last])
+    indexes = [0 if closed is None else closed.last_index]
+    indexes += [snapshot.index for snapshot in found.snapshots]
+    for segment in found.segments:
+        indexes.append(segment.last_index)
+        if isinstance(segment.fault, DirectoryDamaged):
+            indexes.append(segment.fault.last_index or 0)
+    return max(indexes)
 
 
 def _torn(loaded: DirectoryContents) -> tuple[Cut, ...]:
@@ -266,7 +267,8 @@ def apply_plan(stopped: Stopped, plan: Plan, aside: Path) -> None:
 
 def _copy(stopped: Stopped, cut: Cut, to: Path) -> None:
     files = stopped.files
-    source, target = files.open(cut.path), files.create(to)
+    source = files.open(cut.path)
+    target = files.create(to)
     try:
         with naming(to):
             done = 0

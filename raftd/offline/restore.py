@@ -145,7 +145,8 @@ def _restore_with_tokens(
         _require_no_data(target)
         first_index = _first_index(info, chosen)
         store = KeyStore(target)
-        key, now_ms = store.new_key(node.name), time.time_ns() // 1_000_000
+        key = store.new_key(node.name)
+        now_ms = time.time_ns() // 1_000_000
         members, keyring, invited = tokens.found(node.name, key, addresses, now_ms)
         node.write_configuration({})
         if config is None:

@@ -25,7 +25,8 @@ def prepare(
     if config is None:
         name = next((name for name, url in members.items() if hosts.is_here(url)), "")
     else:
-        name, file = config.name, config.source
+        name = config.name
+        file = config.source
         if given is None and name in members and config.own_keys:
             members[name] = config.advertise  # it may have moved since the backup
     if name not in members:

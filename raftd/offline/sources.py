@@ -77,7 +77,8 @@ class BackupSource:
 
     def copy_state(self, path: Path, activity: str) -> None:
         """Copy the state to the new file `path`, verify it, and upgrade its format."""
-        source, info = self._file, self.info
+        source = self._file
+        info = self.info
         progress = offline.Progress(activity, info.size)
         handle = REAL_FILES.create(path)
         try:

@@ -63,7 +63,9 @@ class SegmentScan(msgspec.Struct, frozen=True):
     def state(self) -> str:
         if self.fault is not None:
             return "damaged"
-        return "torn" if self.torn else "sealed" if self.sealed else "open"
+        if self.torn:
+            return "torn"
+        return "sealed" if self.sealed else "open"
 
 
 class Survey(msgspec.Struct, frozen=True):
@@ -96,20 +98,24 @@ def survey(files: Files, directory: Directory) -> Survey:
             faults.append(error)
         try:
             file = HardStateFile(files, directory.hard_state)
-            hard_state, one_slot_only = file.value, file.had_invalid_slot
+            hard_state = file.value
+            one_slot_only = file.had_invalid_slot
             file.close()
         except (DirectoryDamaged, DirectoryMismatch) as error:
             faults.append(error)
-        found = _snapshots(files, directory.snapshots, faults)
+        scans = _snapshots(files, directory.snapshots, faults)
         segments = _segments(files, directory.wal, faults)
-        leftovers = tuple(
-            place / name
-            for place in (directory.path, directory.wal, directory.snapshots)
-            if files.size(place) is not None
-            for name in files.listdir(place)
-            if ".tmp" in name
-        )
-    return Survey(document, hard_state, one_slot_only, found, segments, leftovers, tuple(faults))
+        leftovers = _leftovers(files, directory)
+    return Survey(document, hard_state, one_slot_only, scans, segments, leftovers, tuple(faults))
+
+
+def _leftovers(files: Files, directory: Directory) -> tuple[Path, ...]:
+    """Return the temporary files in those parts of the directory that exist."""
+    paths = []
+    for place in (directory.path, directory.wal, directory.snapshots):
+        if files.size(place) is not None:
+            paths += [place / name for name in files.listdir(place) if ".tmp" in name]
+    return tuple(paths)
 
 
 def entries_in(files: Files, segment: SegmentScan) -> Iterator[Entry]:

@@ -226,7 +226,8 @@ def _write_configurations(
     directory: Path, members: dict[str, str], given: dict[str, object], urls: dict[str, str]
 ) -> list[Config]:
     """Write DIR/nodeN/raftd.toml for all nodes and read the files back. Exits if that fails."""
-    first, tls = address.parse(members["node1"]), directory / "tls"
+    first = address.parse(members["node1"])
+    tls = directory / "tls"
     if first.is_encrypted:
         _certify(tls, tuple(members))
     if first.is_plaintext:

@@ -173,7 +173,8 @@ def _print_steps(
     count = len(members)
     spare = (count - 1) // 2
     survive = "no failure" if spare == 0 else f"the failure of {spare}"
-    click.echo(f"\n{count} node{'s' * (count > 1)}: the cluster survives {survive}. Next:\n")
+    nodes = "nodes" if count > 1 else "node"
+    click.echo(f"\n{count} {nodes}: the cluster survives {survive}. Next:\n")
     if any(address.parse(url).is_encrypted for url in members.values()):
         click.echo("  on one host only (it prints how to copy the files to the others):")
         place = f"--directory {directory / 'tls'} " if directory else ""
@@ -190,8 +191,10 @@ def _print_steps(
             click.echo(f"  raftd run --config {places.configuration_directory() / name}.toml")
     others = [name for name in members if name not in written]
     if others:
-        click.echo(f"\n  on the host{'s' * (len(others) > 1)} of {', '.join(others)}:")
+        noun = "hosts" if len(others) > 1 else "host"
+        click.echo(f"\n  on the {noun} of {', '.join(others)}:")
         click.echo(f"  {command}")
     click.echo("\n  then, on any of them:")
     several_here = directory is None and len(written) > 1
-    click.echo(f"  raftctl{f' --node {written[0]}' if several_here else ''} status")
+    option = f" --node {written[0]}" if several_here else ""
+    click.echo(f"  raftctl{option} status")

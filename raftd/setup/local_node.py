@@ -192,9 +192,12 @@ def _as_owner(directory: Path) -> Iterator[None]:
 
     A new directory belongs to root until systemd starts the unit and gives it to the node's user.
     """
-    user, group, mask = os.geteuid(), os.getegid(), os.umask(0o022)
-    there = [each.stat() for each in (directory, *directory.parents) if each.exists()]
-    owner = next((each for each in there if each.st_uid != 0), None)
+    user = os.geteuid()
+    group = os.getegid()
+    mask = os.umask(0o022)
+    nearest_first = [directory, *directory.parents]
+    existing = [path.stat() for path in nearest_first if path.exists()]
+    owner = next((status for status in existing if status.st_uid != 0), None)
     try:
         if user == 0 and owner is not None:
             os.setegid(owner.st_gid)

@@ -57,7 +57,8 @@ def text_of(members: dict[str, str], cluster: str, trusted: bool) -> str:
 
 def with_members(text: str, members: dict[str, str]) -> str:
     """Return the configuration `text` with these [members] and no `join`, for a new cluster."""
-    lines, table = [], ""
+    lines = []
+    table = ""
     for line in text.splitlines():
         if header := _TABLE.match(line):
             table = header[1]

@@ -164,7 +164,8 @@ def _refresh(node: LocalNode, old: Roster, new: Roster) -> None:
 
 
 def _wait(node: LocalNode, roster: Roster) -> None:
-    members, name = roster.members, node.name
+    members = roster.members
+    name = node.name
     if _role(node, {"learner", "follower", "leader"}, LEADER_TIMEOUT) is None:
         own = address.parse(node.config.advertise)
         say.fail(

@@ -35,7 +35,8 @@ USE_MEMBERS = "To keep that data, change the node's cluster with `raftctl member
 
 def began_without_address(document: NodeDocument) -> bool:
     """Return whether the data directory was created for a single node without an address."""
-    name, initial = document.identity.name, document.initial
+    name = document.identity.name
+    initial = document.initial
     return initial.members == (name,) and not initial.addresses.get(name)
 
 

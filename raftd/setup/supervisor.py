@@ -153,7 +153,8 @@ class _Supervisor:
             async for chunk in process.output:
                 *lines, rest = (rest + chunk).split(b"\n")
                 if len(rest) > MAX_LINE_BYTES:
-                    lines, rest = [*lines, rest], b""
+                    lines = [*lines, rest]
+                    rest = b""
                 for line in lines:
                     self._write(process.prefix, line.decode(errors="replace"))
         if rest:

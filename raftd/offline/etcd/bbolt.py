@@ -42,18 +42,22 @@ class Reader:
         self._page_size = META.unpack(self._read(HEADER.size, META.size))[2]
         if self._page_size not in _PAGE_SIZES:
             raise Malformed(f"invalid page size {self._page_size}")
-        valid = [meta for page in (0, 1) if (meta := self._meta(page))]
+        metas = [self._meta(0), self._meta(1)]
+        valid = [meta for meta in metas if meta is not None]
         if not valid:
             raise Malformed(f"no valid meta page of bbolt version {VERSION}")
+        _, root_page = max(valid)  # the meta page with the newer transaction counts
         seen: set[int] = set()
-        self.buckets = dict(self._walk(self._node(max(valid)[1], seen), seen, 0))
+        root = self._node(root_page, seen)
+        self.buckets = dict(self._walk(root, seen, 0))
 
     def pairs(
         self, bucket: bytes, progress: Callable[[int], None] = lambda _: None
     ) -> Iterator[Pair]:
         """Yield (key, value) in ascending key order. `progress` gets the bytes read so far."""
         seen: set[int] = set()
-        last, pages = b"", 0
+        last = b""
+        pages = 0
         for pair in self._walk(self._root(bucket, seen), seen, 0):
             if pair[0] <= last:
                 raise Malformed(f"the bucket {bucket.decode()} is not sorted")
@@ -66,7 +70,10 @@ class Reader:
     def last_key(self, bucket: bytes) -> bytes:
         """Return the last key in the bucket, or b"" if the bucket is empty or missing."""
         seen: set[int] = set()
-        return next(self._walk(self._root(bucket, seen), seen, 0, only_last=True), (b"", b""))[0]
+        root = self._root(bucket, seen)
+        for key, _ in self._walk(root, seen, 0, only_last=True):
+            return key
+        return b""
 
     def _root(self, bucket: bytes, seen: set[int]) -> bytes:
         if (head := self.buckets.get(bucket)) is None:
@@ -103,7 +110,9 @@ class Reader:
         if kind not in (BRANCH, LEAF) or end > len(node):
             raise Malformed(f"page {page} is not a valid branch or leaf page")
         elements = range(HEADER.size, end, LEAF_ELEMENT.size)
-        for element in elements[-1:] if only_last else elements:
+        if only_last:
+            elements = elements[-1:]
+        for element in elements:
             if kind == BRANCH:
                 child = BRANCH_ELEMENT.unpack_from(node, element)[2]
                 yield from self._walk(self._node(child, seen), seen, depth + 1, only_last)
@@ -119,6 +128,7 @@ class Reader:
     def _read(self, start: int, size: int) -> bytes:
         if start + size <= self._size:
             self._file.seek(start)
-            if len(data := self._file.read(size)) == size:
+            data = self._file.read(size)
+            if len(data) == size:
                 return data
         raise Malformed(f"the database ends before byte {start + size}")

@@ -133,7 +133,8 @@ class EtcdSource:
         """Insert the imported users as clients, each at an unused revision after etcd's last."""
         clients = self._users.clients.items()
         for revision, (name, client) in enumerate(clients, self._snapshot.revision + 1):
-            key, event = entry_key(name), event_id(revision, 1)
+            key = entry_key(name)
+            event = event_id(revision, 1)
             cursor.execute("INSERT INTO items VALUES (?, ?, ?, 1, 0)", (key, event, revision))
             cursor.execute(
                 "INSERT INTO events VALUES (?, ?, ?, 0, ?, 1, 0, ?, ?, ?)",

@@ -36,9 +36,11 @@ class Snapshot:
         self._database = database = bbolt.Reader(file, self.size)
         if not {b"key", b"meta"} <= database.buckets.keys():
             raise Malformed("the file is a bbolt database of another program")
-        ends = [value for name, value in database.pairs(b"meta") if name in COMPACTIONS]
-        ends.append(database.last_key(b"key"))
-        self.revision = max([1, *(_revision(each) for each in ends if each)])
+        # A compaction can be newer than the last change that is left in the file.
+        candidates = [value for name, value in database.pairs(b"meta") if name in COMPACTIONS]
+        candidates.append(database.last_key(b"key"))
+        revisions = [_revision(encoded) for encoded in candidates if encoded]
+        self.revision = max([1, *revisions])
 
     def leases(self) -> Iterator[tuple[int, int]]:
         """Yield the ID and the TTL in seconds of each lease."""
@@ -52,7 +54,8 @@ class Snapshot:
         """Yield all KeyValues, oldest first, and show the progress. A deletion has version 0."""
         progress = Progress(activity, self.size)
         for name, value in self._database.pairs(b"key", progress):
-            revision, change = _revision(name), _decode(pb.KeyValue, value)
+            revision = _revision(name)
+            change = _decode(pb.KeyValue, value)
             if len(name) > REVISION.size or not value:  # --bump-revision leaves an empty one
                 change = pb.KeyValue(key=change.key)
             elif not (
@@ -66,7 +69,8 @@ class Snapshot:
 
 
 def _sha256(file: BinaryIO, size: int) -> bytes:
-    digest, progress = hashlib.sha256(), Progress("checksum", size)
+    digest = hashlib.sha256()
+    progress = Progress("checksum", size)
     file.seek(0)
     for start in range(0, size, _CHUNK_BYTES):
         digest.update(file.read(min(_CHUNK_BYTES, size - start)))

@@ -69,17 +69,19 @@ class Users:
         self, name: str, permissions: Iterable[Message]
     ) -> tuple[tuple[bytes, ...], tuple[bytes, ...]]:
         """Return the user's read-only prefixes and writable prefixes."""
-        read, write = set[bytes](), set[bytes]()
-        for each in permissions:
-            prefix = _prefix_of(each)
+        read: set[bytes] = set()
+        write: set[bytes] = set()
+        for permission in permissions:
+            prefix = _prefix_of(permission)
             if prefix is None or prefix.startswith(PREFIX):
                 why = "only prefixes are supported" if prefix is None else "raftd/ is reserved"
-                verb = _VERBS.get(each.kind, "use")
-                self.skipped.append(f"permission for {name} to {verb} {_keys_of(each)}: {why}")
+                verb = _VERBS.get(permission.kind, "use")
+                keys = _keys_of(permission)
+                self.skipped.append(f"permission for {name} to {verb} {keys}: {why}")
                 continue
-            if each.kind in {_READ, _READ_WRITE}:
+            if permission.kind in {_READ, _READ_WRITE}:
                 read.add(prefix)
-            if each.kind in {_WRITE, _READ_WRITE}:
+            if permission.kind in {_WRITE, _READ_WRITE}:
                 write.add(prefix)
         readable = tuple(sorted(read))
         for prefix in sorted(write):
@@ -96,11 +98,11 @@ class Users:
             click.echo(
                 "\n".join(["Imported these etcd users as clients:", *client_table(self.clients)])
             )
-        for each in dict.fromkeys(self.skipped):
-            say.warning(f"not imported: {each}")
+        for description in dict.fromkeys(self.skipped):
+            say.warning(f"not imported: {description}")
         if self.auth_enabled:
-            for each in _advice(port):
-                say.warning(each)
+            for advice in _advice(port):
+                say.warning(advice)
 
 
 def _prefix_of(permission: Message) -> bytes | None:
@@ -111,10 +113,13 @@ def _prefix_of(permission: Message) -> bytes | None:
 
 
 def _keys_of(permission: Message) -> str:
-    key, end = show(permission.key), permission.range_end
+    key = show(permission.key)
+    end = permission.range_end
     if not end:
         return f"the key {key}"
-    return f"the keys from {key} {'on' if end == NO_END else f'to {show(end)}'}"
+    if end == NO_END:
+        return f"the keys from {key} on"
+    return f"the keys from {key} to {show(end)}"
 
 
 def _advice(port: Etcd) -> Iterator[str]:
