@@ -33,13 +33,13 @@ AS_SYSTEMD = {
 MORE = {"2H": 7200, "5 Mins": 300, "1\u00a0day": 86_400}
 
 
-def test_durations():
+def test_durations_are_parsed():
     assert {text: duration_s(text) for text in AS_SYSTEMD | MORE} == AS_SYSTEMD | MORE
 
 
 @pytest.mark.system
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")
-def test_systemd_reads_them_alike():
+def test_systemd_parses_durations_the_same_way():
     lines = subprocess.check_output(["systemd-analyze", "timespan", *AS_SYSTEMD], text=True)
     found = [int(line.split()[1]) / 1e6 for line in lines.splitlines() if "s: " in line]
     assert found == [duration_s(text) for text in AS_SYSTEMD]
@@ -48,18 +48,18 @@ def test_systemd_reads_them_alike():
 @pytest.mark.parametrize(
     "text", ["", "h", "-1s", "1,5h", "1 000", "1.2.3s", "1:30", "5x", "nan", "1H30M", "9" * 400]
 )
-def test_no_duration(text):
+def test_an_invalid_duration_is_refused_with_advice(text):
     with pytest.raises(ValueError, match="; use "):
         duration_s(text)
 
 
-def test_sizes():
+def test_sizes_are_parsed():
     sizes = {"4096": 4096, "64MiB": 64 << 20, "64 m": 64 << 20, "1.5Gi": 3 << 29, "2kB": 2000}
     assert {text: size_bytes(text) for text in sizes} == sizes
 
 
 @pytest.mark.parametrize("text", ["", "MiB", "-1", "65.536", "1,5G", "1 000", "5s", "9" * 400])
-def test_no_size(text):
+def test_an_invalid_size_is_refused(text):
     with pytest.raises(ValueError, match="is not a size"):
         size_bytes(text)
 

@@ -46,7 +46,9 @@ def test_protocols_make_no_call_without_a_caller():
     assert used > 25
 
 
-async def test_a_remote_client_cannot_see_or_change_what_is_raftds(autojump_clock, tmp_path):
+async def test_a_remote_client_cannot_access_reserved_keys_or_administrative_calls(
+    autojump_clock, tmp_path
+):
     caller, key = REMOTE["caller"], b"raftd/x"
     async with serving(tmp_path) as (api, _):
         store, cluster = api.store, api.cluster
@@ -93,7 +95,7 @@ async def test_a_remote_clients_name_is_stored(autojump_clock, tmp_path):
         assert await api.leases.revoke(lease, **other)
 
 
-async def test_before_the_level_only_released_commands_are_logged_in_order(
+async def test_below_feature_level_2_only_older_commands_are_logged_and_in_order(
     autojump_clock, tmp_path
 ):
     async with serving(tmp_path, features.CHECKS) as (api, node):
@@ -108,7 +110,7 @@ async def test_before_the_level_only_released_commands_are_logged_in_order(
 
 
 @pytest.mark.parametrize("level", [features.CHECKS, features.RELEASE_0_2])
-async def test_a_member_cannot_touch_roots_lock(autojump_clock, tmp_path, level):
+async def test_an_unprivileged_user_cannot_change_roots_lock(autojump_clock, tmp_path, level):
     async with serving(tmp_path, level) as (api, _):
         store = api.store
         own = (await api.leases.grant(60_000, **MEMBER)).id
@@ -131,7 +133,7 @@ async def test_a_member_cannot_touch_roots_lock(autojump_clock, tmp_path, level)
         assert (await store.delete(key, **ROOT)).existed
 
 
-async def test_guards_hold_for_what_is_made_at_the_same_moment(autojump_clock, tmp_path):
+async def test_roots_lock_is_protected_even_before_it_is_applied(autojump_clock, tmp_path):
     async with serving(tmp_path) as (api, _):
         key = key_of(b"backup", 999)
         api.store.change(LeaseGrant(60_000, 999), **ROOT)
@@ -143,8 +145,10 @@ async def test_guards_hold_for_what_is_made_at_the_same_moment(autojump_clock, t
         assert (await api.store.put(b"a", b"", **ROOT)).revision == before + 1
 
 
-async def test_the_daemons_user_has_another_uid_on_each_host(autojump_clock, tmp_path):
-    """There it has the uid that a member has here."""
+async def test_a_lock_of_the_daemons_user_is_protected_whatever_its_uid_on_this_host(
+    autojump_clock, tmp_path
+):
+    """On the lock's host, the daemon has the uid that an unprivileged user has on this host."""
     async with serving(tmp_path) as (api, node):
         key = key_of(b"backup", 999)
         for command in LeaseGrant(60_000, 999), Put(key, b"", 999):

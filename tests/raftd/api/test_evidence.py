@@ -39,7 +39,7 @@ NEXT = {
 
 @pytest.mark.parametrize("seed", range(2))
 @pytest.mark.long
-async def test_a_long_outage_is_a_finding_and_nothing_else_is(autojump_clock, tmp_path, seed):
+async def test_only_a_long_outage_of_a_service_causes_a_finding(autojump_clock, tmp_path, seed):
     rng, seen = random.Random(seed), set()
     async with running(tmp_path) as cluster:
         await cluster.leader()
@@ -122,7 +122,7 @@ CASES = [
 ]
 
 
-async def test_what_agents_report(autojump_clock, tmp_path):
+async def test_the_reports_of_agents_cause_the_expected_findings(autojump_clock, tmp_path):
     async with running(tmp_path) as cluster:
         await cluster.leader()
         holder, standby = await Agent(cluster["n1"]).join(Status.RUNS), Agent(cluster["n2"])
@@ -154,7 +154,7 @@ async def test_an_agent_of_another_version_is_reported_until_its_reload(autojump
         assert not await found(leader)
 
 
-async def test_the_word_of_an_agent_from_before_a_power_cut_is_no_evidence(
+async def test_a_report_from_an_earlier_boot_does_not_count_as_a_running_service(
     autojump_clock, tmp_path
 ):
     async with running(tmp_path, 1) as cluster:
@@ -184,7 +184,9 @@ async def test_a_held_set_whose_host_is_gone_is_down(autojump_clock, tmp_path):
         assert f"raftctl units resume --force {UNIT}" in seen["service-down"].cause
 
 
-async def test_only_a_failover_has_a_time_and_a_retired_unit_a_remedy(autojump_clock, tmp_path):
+async def test_only_a_failover_gets_a_time_and_a_unit_without_agents_can_be_forgotten(
+    autojump_clock, tmp_path
+):
     async with running(tmp_path, 1) as cluster:
         host = await cluster.leader()
         for reason, counts in ((services.UNRECORDED, True), (services.RETURNED, False)):

@@ -24,7 +24,7 @@ TIGHT = ("no-tolerance", "cluster")
 
 
 @pytest.mark.parametrize("count", [1, 2, 3])
-async def test_a_healthy_cluster_has_none(autojump_clock, tmp_path, count):
+async def test_a_healthy_cluster_has_no_findings(autojump_clock, tmp_path, count):
     async with running(tmp_path, count) as cluster:
         await (await cluster.leader()).put("a", "1")
         await trio.sleep(1)
@@ -34,13 +34,15 @@ async def test_a_healthy_cluster_has_none(autojump_clock, tmp_path, count):
             assert await health(host).why_not_ready() is None
 
 
-async def test_a_quorum_in_which_nobody_wants_to_lead(autojump_clock, tmp_path):
+async def test_a_quorum_with_only_priority_0_reports_no_leader_until_the_election(
+    autojump_clock, tmp_path
+):
     async with running(tmp_path, 2, priorities={"n1": 0, "n2": 0}) as cluster:
         assert "an election" in (await found(cluster["n1"]))["no-leader", "cluster"].cause
         assert not await found(await cluster.leader())
 
 
-async def test_a_partition_from_both_sides(autojump_clock, tmp_path):
+async def test_a_partition_is_reported_on_both_sides_until_it_heals(autojump_clock, tmp_path):
     async with running(tmp_path) as cluster:
         away, other = await cluster.followers()
         cluster.network.isolate(away.name, cluster.names)
@@ -58,7 +60,9 @@ async def test_a_partition_from_both_sides(autojump_clock, tmp_path):
         assert await found(away) == {}
 
 
-async def test_a_one_way_partition_is_no_dead_member(autojump_clock, tmp_path):
+async def test_a_one_way_partition_is_reported_as_link_down_instead_of_member_down(
+    autojump_clock, tmp_path
+):
     async with running(tmp_path) as cluster:
         leader, (deaf, other) = await cluster.leader(), await cluster.followers()
         cluster.network.addresses[deaf.name] = "nowhere"
@@ -70,7 +74,9 @@ async def test_a_one_way_partition_is_no_dead_member(autojump_clock, tmp_path):
             assert (("not-ready", asked.name) in seen) == (asked is deaf)
 
 
-async def test_a_voter_that_the_leader_cannot_reach_is_no_spare(autojump_clock, tmp_path):
+async def test_a_voter_that_the_leader_cannot_reach_adds_no_fault_tolerance(
+    autojump_clock, tmp_path
+):
     async with running(tmp_path) as cluster:
         leader, (away, other) = await cluster.leader(), await cluster.followers()
         cluster.network.isolate(leader.name, [away.name])
@@ -96,7 +102,9 @@ async def test_a_blocked_link_blocks_a_reboot_although_another_node_reports_the_
             assert (await found(host))["link-blocked", "n3"].blocks_reboot, host.name
 
 
-async def test_followers_that_cannot_reach_each_other(autojump_clock, tmp_path):
+async def test_a_broken_link_between_followers_is_reported_as_a_partial_partition(
+    autojump_clock, tmp_path
+):
     async with running(tmp_path) as cluster:
         one, two = await cluster.followers()
         cluster.network.isolate(one.name, [two.name])
@@ -104,7 +112,9 @@ async def test_followers_that_cannot_reach_each_other(autojump_clock, tmp_path):
         assert "partial" in (await found(one))["link-down", two.name].cause
 
 
-async def test_disks(autojump_clock, tmp_path, free_mib):
+async def test_full_stalled_slow_and_low_disks_each_have_a_finding(
+    autojump_clock, tmp_path, free_mib
+):
     async with running(tmp_path) as cluster:
         leader, (sick, _) = await cluster.leader(), await cluster.followers()
         mend = failing(sick, DiskFull("write", tmp_path, errno.ENOSPC))
@@ -128,7 +138,9 @@ async def test_disks(autojump_clock, tmp_path, free_mib):
         assert list(await found(leader)) == [("disk-low", name) for name in cluster.names]
 
 
-async def test_a_follower_that_applies_nothing(autojump_clock, tmp_path):
+async def test_a_follower_that_applies_nothing_is_reported_as_behind_after_a_delay(
+    autojump_clock, tmp_path
+):
     async with running(tmp_path) as cluster:
         leader, (stuck, _) = await cluster.leader(), await cluster.followers()
         async with stuck.node.core.machine_lock:
@@ -139,7 +151,7 @@ async def test_a_follower_that_applies_nothing(autojump_clock, tmp_path):
             assert list(await found(leader)) == [("follower-behind", stuck.name)]
 
 
-async def test_a_wiped_node_and_a_diverged_one(autojump_clock, tmp_path):
+async def test_diverged_and_wiped_nodes_each_have_a_finding(autojump_clock, tmp_path):
     async with running(tmp_path) as cluster:
         leader, (sick, _) = await cluster.leader(), await cluster.followers()
         sick.node.core.health.distrust_state("its state differs")
@@ -153,7 +165,9 @@ async def test_a_wiped_node_and_a_diverged_one(autojump_clock, tmp_path):
             assert "wiped" in (await found(asked))["member-refused", sick.name].cause
 
 
-async def test_members_that_differ(autojump_clock, tmp_path):
+async def test_a_wrong_clock_a_certificate_warning_and_mixed_limits_identify_their_host(
+    autojump_clock, tmp_path
+):
     async with running(tmp_path, started=("n1", "n3")) as cluster:
         cluster.settings = msgspec.structs.replace(cluster.settings, entry_bytes=4096)
         await cluster.start("n2")
@@ -175,7 +189,7 @@ async def test_a_member_of_the_earlier_release_has_no_vitals(autojump_clock, tmp
         assert {each.host for each in seen.values()} == {"n2"}
 
 
-def test_backups(tmp_path, monkeypatch):
+def test_old_failed_and_stale_backups_are_reported(tmp_path, monkeypatch):
     monkeypatch.setattr(files, "ROOT", tmp_path)
 
     def touch(name, day):

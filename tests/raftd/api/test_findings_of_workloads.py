@@ -36,7 +36,7 @@ UNITS = {
 }
 
 
-async def test_services(autojump_clock, tmp_path):
+async def test_each_state_of_a_service_has_its_finding(autojump_clock, tmp_path):
     async with running(tmp_path) as cluster:
         await cluster.leader()
         for unit, (said, _, _) in UNITS.items():
@@ -59,7 +59,7 @@ async def test_services(autojump_clock, tmp_path):
             await health(cluster["n1"]).status(caller=Caller.remote("patroni"))
 
 
-async def test_jobs(autojump_clock, tmp_path):
+async def test_each_record_of_a_job_has_its_finding(autojump_clock, tmp_path):
     async with running(tmp_path) as cluster:
         await cluster.leader()
 

@@ -88,7 +88,7 @@ async def test_reads_and_bad_requests_stay_out_of_the_log(autojump_clock, tmp_pa
         assert node.core.state.commit_index == last
 
 
-async def test_nothing_works_before_the_level(autojump_clock, tmp_path):
+async def test_etcd_operations_are_refused_below_feature_level_2(autojump_clock, tmp_path):
     async with serving(tmp_path, features.CHECKS) as (api, _):
         for call in (
             select(api, b"k"),
@@ -100,7 +100,7 @@ async def test_nothing_works_before_the_level(autojump_clock, tmp_path):
             assert await code_of(call) == Code.NOT_UPGRADED
 
 
-async def test_a_request_of_etcds_size_needs_the_level(autojump_clock, tmp_path):
+async def test_a_request_of_etcds_maximum_size_needs_feature_level_2(autojump_clock, tmp_path):
     value = bytes(1536 << 10)
     async with serving(tmp_path / "old", features.CHECKS) as (api, _):
         assert await code_of(api.store.put(b"k", value, **ROOT)) == Code.TOO_LARGE
@@ -138,7 +138,7 @@ async def test_roots_lock_is_guarded(autojump_clock, tmp_path):
         assert [item.key for item in (await select(api, *ALL)).items] == [key]
 
 
-async def test_compaction_is_only_for_intervals(autojump_clock, tmp_path):
+async def test_a_compaction_hides_old_revisions_only_from_etcd_clients(autojump_clock, tmp_path):
     async with following(tmp_path) as (api, _):
         old, new = [(await api.intervals.put(b"k", b"", **REMOTE)).revision for _ in range(2)]
         await api.intervals.compact(new, **REMOTE)
@@ -199,7 +199,9 @@ async def test_progress_is_reported_as_soon_as_it_is_true(autojump_clock, tmp_pa
                     assert await watch.next() == Change(api.intervals.revision)
 
 
-async def test_leases_with_ids_and_their_time_left(autojump_clock, tmp_path):
+async def test_leases_with_chosen_or_random_ids_report_their_remaining_ttl(
+    autojump_clock, tmp_path
+):
     async with following(tmp_path) as (api, _):
         leases = api.remote_leases
         await take(api, MEMBER)
@@ -233,7 +235,9 @@ async def test_a_chosen_id_neither_blocks_a_grant_nor_revives_a_session(autojump
                 await api.leases.keep_before_stopping(), await session.next()
 
 
-async def test_a_node_that_is_behind_promises_no_time_of_an_earlier_lease(autojump_clock, tmp_path):
+async def test_a_lagging_node_does_not_report_the_ttl_of_an_earlier_lease_with_the_same_id(
+    autojump_clock, tmp_path
+):
     async with following(tmp_path) as (api, node):
         await api.remote_leases.grant(50_000, 1, **REMOTE)
         await trio.sleep(2)

@@ -59,10 +59,10 @@ async def test_a_session_lives_as_long_as_its_context(
         assert not await exists(leader, session.id)
 
 
-async def test_the_time_counts_from_when_the_question_was_sent(
+async def test_the_deadline_counts_from_when_the_renewal_was_sent(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    """The answer may take long: here one round trip, since the follower is its own witness."""
+    """The response may be slow. Here it takes one round trip between the follower and a voter."""
 
     class Slow(Weather):
         async def hop(self, source: str, target: str) -> None:
@@ -78,7 +78,9 @@ async def test_the_time_counts_from_when_the_question_was_sent(
                 assert trio.current_time() + TTL - held.until_ms / 1000 >= 2 * SLOW
 
 
-async def test_silence_is_not_a_loss(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_a_partitioned_node_reports_a_lost_session_only_after_it_reconnects(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     """The client itself knows until when it may rely on the lease."""
     async with running(tmp_path, raft=CALM) as cluster:
         leader = await cluster.leader()
@@ -112,7 +114,9 @@ async def test_a_session_outlives_many_leaders(autojump_clock: MockClock, tmp_pa
             assert await exists(await cluster.leader(), session.id)
 
 
-async def test_a_new_leader_is_asked_at_once(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_a_pending_keep_alive_is_sent_to_a_new_leader_immediately(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     async with running(tmp_path, raft=CALM) as cluster:
         leader = await cluster.leader()
         host, _ = await cluster.followers()
@@ -148,7 +152,7 @@ async def test_a_lease_is_not_revoked_if_the_client_still_relies_on_it(
 
 
 @pytest.mark.long
-async def test_a_session_to_keep_can_be_resumed_after_the_client_has_left(
+async def test_a_session_with_keep_can_be_resumed_until_it_expires(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with running(tmp_path) as cluster:
@@ -163,10 +167,10 @@ async def test_a_session_to_keep_can_be_resumed_after_the_client_has_left(
         assert not await exists(host, session.id), "nobody has resumed it in time"
 
 
-async def test_a_resumed_session_says_nothing_before_a_new_keep_alive(
+async def test_resuming_a_session_requires_a_successful_renewal(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    """The lease may be almost over."""
+    """The lease may be about to expire."""
     async with running(tmp_path, raft=CALM) as cluster:
         await cluster.leader()
         host = cluster["n1"]
@@ -206,7 +210,7 @@ async def test_only_its_user_and_root_can_use_a_lease(
             await leases.keep_alive(lease, caller=Caller(USER), timeout=5)
 
 
-async def test_a_session_hears_why_it_is_over(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_a_session_is_told_why_it_was_lost(autojump_clock: MockClock, tmp_path: Path) -> None:
     async with running(tmp_path, raft=CALM) as cluster:
         host = await cluster.leader()
         leases = leases_of(host)
@@ -229,9 +233,7 @@ async def test_a_session_hears_why_it_is_over(autojump_clock: MockClock, tmp_pat
                 await second.next()
 
 
-async def test_only_root_stops_what_root_relies_on(
-    autojump_clock: MockClock, tmp_path: Path
-) -> None:
+async def test_only_root_can_close_roots_lease(autojump_clock: MockClock, tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         leases = leases_of(await cluster.leader())
         async with leases.session(caller=Caller(0), timeout=5) as session:

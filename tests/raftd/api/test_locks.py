@@ -103,7 +103,7 @@ async def test_a_value_that_is_a_number_allows_no_more_holders(autojump_clock, t
             assert [(each.process, each.before) for each in found] == [(b"2", 0), (b"3", 1)]
 
 
-async def test_a_lock_is_held_since_the_one_before_has_left(
+async def test_a_lock_counts_as_held_since_the_previous_holder_released_it(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with running(tmp_path, 1) as cluster:
@@ -161,10 +161,10 @@ async def test_a_resumed_session_has_the_same_token(
             assert resumed.place == session.place
 
 
-async def test_a_waiting_session_whose_lease_has_ended_never_gets_the_lock(
+async def test_a_waiting_session_whose_lease_has_expired_never_gets_the_lock(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
-    """Its own key counts, not only those before it."""
+    """The keys ahead of the session are gone too, so the node must check the session's own key."""
     async with running(tmp_path, raft=CALM) as cluster:
         await cluster.leader()
         host, _ = await cluster.followers()
@@ -219,7 +219,7 @@ async def locked_session(leases: Leases) -> tuple[int, int]:
 
 
 @pytest.mark.long
-async def test_a_session_goes_on_until_its_file_is_free(
+async def test_a_session_continues_until_its_file_is_unlocked(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with running(tmp_path, raft=CALM) as cluster:
@@ -253,7 +253,7 @@ async def test_a_daemon_that_was_restarted_keeps_locked_sessions_alive(
         assert not await exists(host, lease)
 
 
-async def test_a_client_that_comes_back_takes_its_session_over(
+async def test_a_client_that_reconnects_keeps_its_session_without_the_file_lock(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with running(tmp_path, 1) as cluster:
@@ -286,7 +286,7 @@ class LateWatches(Watches):
         return found
 
 
-async def test_no_change_is_missed_between_a_look_at_the_queue_and_the_watch(
+async def test_no_change_is_missed_between_reading_the_queue_and_watching_it(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with running(tmp_path, 1) as cluster:
@@ -318,7 +318,7 @@ async def test_a_holder_keeps_its_lock_while_its_node_cannot_read(
                 await session.next()
 
 
-async def test_several_can_have_a_lock_at_a_time(autojump_clock: MockClock, tmp_path: Path) -> None:
+async def test_a_lock_can_allow_several_holders(autojump_clock: MockClock, tmp_path: Path) -> None:
     async with running(tmp_path, 1) as cluster:
         host = await cluster.leader()
         tokens = []

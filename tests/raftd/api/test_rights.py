@@ -53,7 +53,7 @@ def test_an_interval_is_covered_if_all_its_keys_are():
             assert covers(prefixes, key, end) == all(each.startswith(prefixes) for each in inside)
 
 
-async def test_every_part_of_a_transaction_counts(api):
+async def test_a_transaction_is_denied_if_any_part_exceeds_the_clients_rights(api):
     transact, write = api.intervals.transact, Assign(b"w/k", b"")
     for part in (
         Assign(b"r/k", b""),
@@ -73,7 +73,7 @@ async def test_every_part_of_a_transaction_counts(api):
     assert (await transact(txn, **APP)).succeeded
 
 
-async def test_single_calls_watches_and_compaction(api):
+async def test_single_calls_watches_and_compactions_are_limited_to_the_clients_rights(api):
     store = api.intervals
     revision = (await store.put(b"w/k", b"", **APP)).revision
     assert await denied(store.put, b"r/k", b"")
@@ -87,7 +87,7 @@ async def test_single_calls_watches_and_compaction(api):
     await store.compact(revision, **REMOTE)
 
 
-async def test_only_its_own_leases(api):
+async def test_a_limited_client_can_use_only_its_own_leases(api):
     own, key = await take(api, APP, b"w/lock")
     for other in (ROOT, MEMBER, REMOTE, client("twin", RIGHTS)):
         lease, _ = await take(api, other, b"w/lock")
@@ -105,7 +105,7 @@ async def test_only_its_own_leases(api):
     assert await api.leases.revoke(own, **APP)
 
 
-async def test_the_keys_of_a_lease(api):
+async def test_revoking_or_listing_a_lease_requires_the_rights_to_its_keys(api):
     lease, _ = await take(api, APP, b"w/lock")
     await api.store.put(b"r/k", b"", lease, **REMOTE)
     assert await denied(api.leases.revoke, lease)
@@ -115,7 +115,7 @@ async def test_the_keys_of_a_lease(api):
     assert await api.leases.revoke(lease, **REMOTE)
 
 
-async def test_a_lease_from_etcd_has_no_owner(api):
+async def test_an_imported_lease_can_be_used_by_any_client_that_may_write(api):
     lease, _ = await take(api, client(IMPORTED, None), b"w/lock")
     await api.leases.keep_alive(lease, **APP)
     await api.intervals.put(b"w/k", b"", lease, **APP)
@@ -123,7 +123,7 @@ async def test_a_lease_from_etcd_has_no_owner(api):
     assert await denied(api.leases.revoke, lease, who=client("other", Rights((b"o",), (b"o",))))
 
 
-async def test_an_administrators_lock_under_its_prefix(api):
+async def test_a_client_cannot_change_an_administrators_lock_under_its_own_prefix(api):
     _, key = await take(api, ROOT, b"w/lock")
     for who, part in product((APP, REMOTE), (Remove(key), Remove(b"w/", b"w0"), Assign(key, b""))):
         assert await denied(api.intervals.transact, Transaction((), (part,)), who=who)

@@ -38,7 +38,7 @@ def store(node: FakeNode) -> Store:
     return Store(cast("Node", node))
 
 
-async def test_changes_and_reads(store: Store) -> None:
+async def test_reads_return_what_was_written(store: Store) -> None:
     assert await store.put(b"a", b"1", caller=Caller(5), timeout=1) == Changed(1, existed=False)
     assert await store.change(LeaseGrant(9000, 7), caller=Caller(5), timeout=1) == Changed(
         2, existed=False
@@ -52,7 +52,9 @@ async def test_changes_and_reads(store: Store) -> None:
     assert await store.get(b"a", caller=Caller(0), timeout=1) is None
 
 
-async def test_the_past(store: Store, node: FakeNode) -> None:
+async def test_earlier_revisions_can_be_read_until_they_are_trimmed(
+    store: Store, node: FakeNode
+) -> None:
     await store.put(b"a", b"1", caller=Caller(5), timeout=1)
     await store.put(b"a", b"2", caller=Caller(6), timeout=1)
     await store.delete(b"a", caller=Caller(7), timeout=1)
@@ -79,7 +81,7 @@ async def test_the_past(store: Store, node: FakeNode) -> None:
     assert raised.value.first == 2
 
 
-async def test_a_transaction(store: Store) -> None:
+async def test_a_transaction_runs_the_branch_that_its_comparison_selects(store: Store) -> None:
     absent = Compare(b"a", "created", "=", 0)
     txn = Txn((absent,), (Put(b"a", b"1"), Get(b"a")), (Get(b"a"), Delete(b"a"), Get(b"a")))
     item = Item(b"a", b"1", 1, 1, 1)
@@ -89,7 +91,9 @@ async def test_a_transaction(store: Store) -> None:
     assert await store.txn(txn, caller=Caller(0), timeout=1) == failed
 
 
-async def test_the_reason_of_a_failure(store: Store, node: FakeNode) -> None:
+async def test_a_failed_call_raises_an_exception_with_its_reason(
+    store: Store, node: FakeNode
+) -> None:
     with pytest.raises(errors.Invalid, match="1 to 4096 bytes"):
         await store.put(b"", b"", caller=Caller(0), timeout=1)
     node.failure = errors.Busy("later")

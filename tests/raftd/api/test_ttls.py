@@ -16,7 +16,7 @@ def check(ttl, stop, election_ms):
     ttls.check_session(int(ttl * 1000), int(Margins(ttl, stop).term_s * 1000), election_ms)
 
 
-def test_the_minimum_ttl():
+def test_the_minimum_ttl_follows_the_election_timeout():
     assert [ttls.min_ms(each) for each in (5000, 2000, 400, 20)] == [16_000, 7000, 1400, 1000]
 
 
@@ -30,14 +30,14 @@ def test_the_minimum_ttl():
         ((1, 0, 100), (0.9, 0, 100)),
     ],
 )
-def test_the_limits(fits, does_not):
+def test_a_session_is_accepted_up_to_each_limit_and_refused_beyond_it(fits, does_not):
     check(*fits)
     with pytest.raises(Invalid):
         check(*does_not)
 
 
 @pytest.mark.parametrize(("ttl", "stop"), [(1, None), (2, 0), (2, None), (5, 2), (15, 8), (30, 20)])
-def test_the_advice_works(ttl, stop):
+def test_both_remedies_in_the_error_message_make_the_session_valid(ttl, stop):
     with pytest.raises(Invalid) as refused:
         check(ttl, stop, 2000)
     advice = re.search(r"use a TTL of (\d+) s, or .* = \[\d+, (\d+)\]", str(refused.value))

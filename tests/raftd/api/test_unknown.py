@@ -24,7 +24,9 @@ async def judged(host):
 
 
 @pytest.mark.parametrize("fault", ["deaf", "diverged", "slow reads"])
-async def test_a_service_that_is_down_is_no_warning(autojump_clock, tmp_path, monkeypatch, fault):
+async def test_a_degraded_node_reports_unknown_instead_of_a_warning_while_a_service_is_down(
+    autojump_clock, tmp_path, monkeypatch, fault
+):
     async with running(tmp_path) as cluster:
         leader, (sick, _) = await cluster.leader(), await cluster.followers()
         await leader.put(f"{keys.SERVICES}app.service", services.encode(Move(node=leader.name)))

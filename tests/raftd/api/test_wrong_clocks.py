@@ -33,7 +33,9 @@ async def test_only_a_long_lag_is_reported(autojump_clock, tmp_path, seed):
 
 
 @pytest.mark.parametrize("error_s", [-3600, 3600])
-async def test_of_two_clocks_neither_is_blamed(autojump_clock, tmp_path, error_s):
+async def test_two_clocks_that_disagree_are_reported_for_the_cluster_instead_of_a_member(
+    autojump_clock, tmp_path, error_s
+):
     async with running(tmp_path, 2) as cluster:
         await cluster.leader()
         cluster["n2"].clock_error = error_s

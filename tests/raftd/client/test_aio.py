@@ -44,7 +44,7 @@ def test_a_cancelled_call_does_not_confuse_the_next_one(backend: str, daemon: Fa
     assert len(daemon._connections) == 2
 
 
-def test_a_cancelled_watch_goes_on_after_its_last_change(backend: str, daemon: FakeDaemon) -> None:
+def test_a_canceled_watch_resumes_after_its_last_change(backend: str, daemon: FakeDaemon) -> None:
     streams = iter([Stream([change(n, event(n, "k"))]) for n in (11, 12)])
     daemon.answers["Watch"] = lambda _: next(streams)
 

@@ -36,14 +36,14 @@ _JSON = st.recursive(
 
 @pytest.mark.long
 @given(st.sampled_from(CALLS), st.fixed_dictionaries({}, optional=dict.fromkeys(_FIELDS, _JSON)))
-def test_any_reply_gives_a_value_or_the_one_exception(call: Call[Any], reply: Any) -> None:
+def test_any_reply_gives_a_value_or_a_protocol_violation(call: Call[Any], reply: Any) -> None:
     try:
         call.answer(reply)
     except ProtocolViolation as error:
         assert error.sent
 
 
-def test_a_reply_that_is_nested_too_deeply() -> None:
+def test_a_reply_that_is_nested_too_deeply_is_a_protocol_violation() -> None:
     reply: dict[str, Any] = {}
     for _ in range(5000):
         result = {"items": [], "more": False, "deleted": 0, "txn": reply}
@@ -52,7 +52,7 @@ def test_a_reply_that_is_nested_too_deeply() -> None:
         calls.txn(Txn()).answer(reply)
 
 
-def test_only_what_changes_nothing_may_be_repeated() -> None:
+def test_only_calls_that_change_nothing_may_be_retried() -> None:
     assert [call.changes for call in CALLS] == [True, False, True, False, False, False, False]
     inner = Txn(then=[Get("k")], otherwise=[Put("k", "v")])
     assert calls.txn(Txn(then=[inner])).changes

@@ -66,7 +66,9 @@ def test_a_long_range_is_read_in_pages_of_one_revision(client: Client, daemon: F
     ]
 
 
-def test_pages_that_do_not_go_on(client: Client, daemon: FakeDaemon) -> None:
+def test_a_range_whose_pages_do_not_advance_is_a_protocol_violation(
+    client: Client, daemon: FakeDaemon
+) -> None:
     daemon.answers["Range"] = keys(9, item("a"), more=True)
     with pytest.raises(library.ProtocolViolation, match="did not return them"):
         list(client.range())
@@ -84,7 +86,9 @@ def test_history_begins_with_the_newest(client: Client, daemon: FakeDaemon) -> N
     assert asked(daemon, "History") == [{"key": base64("k"), "limit": 2}]
 
 
-def test_a_transaction(client: Client, daemon: FakeDaemon) -> None:
+def test_a_transaction_sends_its_parts_and_returns_its_outcome(
+    client: Client, daemon: FakeDaemon
+) -> None:
     daemon.answers["Txn"] = {
         "succeeded": False,
         "revision": 12,
@@ -113,7 +117,7 @@ def test_a_transaction(client: Client, daemon: FakeDaemon) -> None:
     ]
 
 
-def test_a_transaction_in_a_transaction(client: Client, daemon: FakeDaemon) -> None:
+def test_a_nested_transaction_has_its_own_outcome(client: Client, daemon: FakeDaemon) -> None:
     inner = {"succeeded": True, "revision": 3, "failed": [], "results": []}
     result = {"items": [], "more": False, "deleted": 0, "txn": inner}
     daemon.answers["Txn"] = inner | {"results": [result]}
@@ -202,19 +206,23 @@ def test_errors_are_exceptions_that_say_what_to_do(
         {"item": {**item("k"), "created": 1.5}},
     ],
 )
-def test_an_answer_without_sense(client: Client, daemon: FakeDaemon, reply: Any) -> None:
+def test_a_malformed_reply_is_a_protocol_violation(
+    client: Client, daemon: FakeDaemon, reply: Any
+) -> None:
     daemon.answers["Get"] = reply
     with pytest.raises(library.ProtocolViolation, match="malformed reply"):
         client.get("k")
 
 
 @pytest.mark.system
-def test_nobody_is_there(make_client: MakeClient, tmp_path: Path) -> None:
+def test_a_missing_socket_raises_no_daemon(make_client: MakeClient, tmp_path: Path) -> None:
     with pytest.raises(library.NoDaemon, match="the socket does not exist"):
         make_client(tmp_path / "nothing").get("k")
 
 
-def test_no_answer_in_time(client: Client, daemon: FakeDaemon) -> None:
+def test_a_timeout_fails_a_read_and_leaves_the_outcome_of_a_write_unknown(
+    client: Client, daemon: FakeDaemon
+) -> None:
     daemon.answers.update(Get=SILENCE, Put=SILENCE)
     with pytest.raises(library.TimedOut, match=r"within 0\.05 s"):
         client.get("k", timeout=0.05)
@@ -266,7 +274,7 @@ def test_a_restart_of_the_daemon_is_not_noticed(make_client: MakeClient, tmp_pat
 
 
 @pytest.mark.system
-def test_a_daemon_that_does_not_come_back(make_client: MakeClient, tmp_path: Path) -> None:
+def test_a_daemon_that_stays_down_raises_no_daemon(make_client: MakeClient, tmp_path: Path) -> None:
     path = tmp_path / "raftd.sock"
     with make_client(path) as client:
         with FakeDaemon(path, {"Put": WRITTEN}):

@@ -76,7 +76,7 @@ def path(tmp_path: Path) -> Path:
     return tmp_path / "raftd.sock"
 
 
-def test_call_and_stream(live_path: Path, node: FakeNode) -> None:
+def test_calls_streams_and_errors_share_one_connection(live_path: Path, node: FakeNode) -> None:
     for _ in range(3):
         node.append()
     with Connection(live_path) as connection:
@@ -93,7 +93,7 @@ def test_call_and_stream(live_path: Path, node: FakeNode) -> None:
 
 
 @pytest.mark.system
-def test_replies_in_pieces_and_several_at_once(path: Path) -> None:
+def test_split_and_merged_replies_are_reassembled(path: Path) -> None:
     parts = [b'{"parameters":{"n":1},"contin', b'ues":true}\0{"parameters":{"n":2}}\0']
     with answering(path, replying(*parts)), Connection(path) as connection:
         assert list(connection.stream(PING)) == [{"n": 1}, {"n": 2}]
@@ -129,7 +129,7 @@ def test_a_path_that_is_too_long_is_reported(tmp_path: Path) -> None:
 
 @pytest.mark.system
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become somebody who may not")
-def test_not_permitted(path: Path) -> None:
+def test_a_socket_without_permission_raises_not_admitted(path: Path) -> None:
     script = (
         "import os, sys\n"
         "from raftd.client import blocking, errors\n"

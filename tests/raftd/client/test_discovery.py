@@ -12,7 +12,7 @@ from raftd.config import places
 
 
 @pytest.mark.parametrize("mode", [0o700, 0o755, None])
-def test_a_users_own_nodes(
+def test_the_client_and_the_daemon_agree_on_a_users_socket_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mode: int | None
 ) -> None:
     """The runtime directory counts only if nobody else can write there."""
@@ -27,7 +27,9 @@ def test_a_users_own_nodes(
     assert str(socket) == f"{discovery.user_directory()}/node1/raftd.sock"
 
 
-def test_a_program_learns_what_to_write(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_discovery_errors_say_how_to_select_a_node(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.delenv("RAFTD_SOCKET", raising=False)
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
     monkeypatch.setattr(discovery, "SYSTEM_DIRECTORY", str(tmp_path / "system"))

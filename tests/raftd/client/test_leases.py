@@ -16,7 +16,9 @@ WRITTEN = {"revision": 9, "existed": False}
 LOST = Error("io.raftd.Leases.Lost", {"lease": 8, "reason": "it has ended, or was revoked"})
 
 
-def test_a_lease_lasts_until_a_time(client: Client, daemon: FakeDaemon, clock: Clock) -> None:
+def test_a_lease_reports_its_remaining_time(
+    client: Client, daemon: FakeDaemon, clock: Clock
+) -> None:
     daemon.answers.update(
         Grant=held(1030, ttl=30), KeepAlive=held(1050, ttl=30), Revoke={"existed": True}
     )
@@ -31,14 +33,16 @@ def test_a_lease_lasts_until_a_time(client: Client, daemon: FakeDaemon, clock: C
     assert asked(daemon, "KeepAlive") == asked(daemon, "Revoke") == [{"lease": 8}]
 
 
-def test_a_lease_that_was_lost(client: Client, daemon: FakeDaemon, clock: Clock) -> None:
+def test_renewing_a_lost_lease_raises_lease_lost(
+    client: Client, daemon: FakeDaemon, clock: Clock
+) -> None:
     daemon.answers.update(Grant=held(1030), KeepAlive=LOST, Revoke={"existed": False})
     with client.lease(30) as lease, pytest.raises(LeaseLost, match="lease 8 is lost: it has ended"):
         lease.keep_alive()
     assert lease.revoke() is False
 
 
-def test_a_lease_that_cannot_be_revoked_ends_in_time(
+def test_a_failed_revocation_on_exit_raises_nothing(
     client: Client, daemon: FakeDaemon, clock: Clock
 ) -> None:
     daemon.answers.update(
@@ -49,7 +53,7 @@ def test_a_lease_that_cannot_be_revoked_ends_in_time(
     assert len(daemon.asked("Revoke")) == 1
 
 
-def test_no_lease_is_granted(client: Client, daemon: FakeDaemon) -> None:
+def test_a_refused_grant_raises_refused(client: Client, daemon: FakeDaemon) -> None:
     daemon.answers["Grant"] = Error("io.raftd.Leases.Refused", {"reason": "not yet"})
     daemon.answers["Session"] = daemon.answers["Grant"]
     for method in (lambda: client.lease(30), client.session):
@@ -75,7 +79,7 @@ def test_keys_are_put_with_a_lease_a_session_or_an_id(
     ]
 
 
-def test_a_session_lasts_until_the_time_that_the_daemon_has_said(
+def test_a_session_lasts_until_the_deadline_that_the_daemon_has_reported(
     client: Client, daemon: FakeDaemon, clock: Clock
 ) -> None:
     go_on = threading.Event()
@@ -93,10 +97,10 @@ def test_a_session_lasts_until_the_time_that_the_daemon_has_said(
     assert asked(daemon, "Revoke") == [{"lease": 8}]
 
 
-def test_silence_until_the_end_is_a_loss_and_no_earlier(
+def test_a_session_without_replies_is_lost_exactly_when_its_reserve_begins(
     client: Client, daemon: FakeDaemon, clock: Clock
 ) -> None:
-    """The client never closes the connection in order to try again: that would be the end."""
+    """The client never reconnects to retry, because closing the connection revokes the session."""
     daemon.answers["Session"] = Stream([held(1015)])
     with client.session(reserve=5) as session:
         clock.now = 1009.9

@@ -53,7 +53,7 @@ def test_a_program_that_does_not_wait_gets_a_free_lock(client: Client, daemon: F
 
 
 @pytest.mark.parametrize("now", [has_token(12), waiting(1)], ids=["token", "waiting"])
-def test_a_lock_is_lost_if_its_key_is_another_after_a_restart(
+def test_a_lock_is_lost_if_its_key_was_replaced_during_a_restart(
     client: Client, daemon: FakeDaemon, now: dict[str, Any]
 ) -> None:
     streams = iter([Stream([has_token(9)], ends=True), Stream([held(1016), now])])
@@ -68,7 +68,7 @@ def test_a_lock_is_lost_if_its_key_is_another_after_a_restart(
     assert second["lock"] == first["lock"]
 
 
-def test_a_lock_goes_on_after_a_restart(client: Client, daemon: FakeDaemon) -> None:
+def test_a_lock_keeps_its_token_through_a_restart(client: Client, daemon: FakeDaemon) -> None:
     now = Stream([held(1016), held(1017) | {"token": 9}])
     streams = iter([Stream([has_token(9)], ends=True), now])
     daemon.answers["Session"] = lambda _: next(streams)

@@ -50,7 +50,9 @@ def test_replies_belong_to_the_calls_in_their_order() -> None:
 
 
 @given(st.lists(st.integers(1, 9)), st.lists(st.integers(0, 5), min_size=1))
-def test_pieces_of_any_size(numbers: list[int], words: list[int]) -> None:
+def test_replies_are_parsed_however_their_bytes_are_split(
+    numbers: list[int], words: list[int]
+) -> None:
     core = Protocol()
     data = b""
     for word in words:
@@ -72,7 +74,7 @@ def test_pieces_of_any_size(numbers: list[int], words: list[int]) -> None:
         *(b'{"error":5}', b'{"error":""}', b'{"parameters":{},"continues":true}'),
     ],
 )
-def test_what_is_not_a_reply(data: bytes) -> None:
+def test_a_message_that_is_not_a_reply_is_a_protocol_violation(data: bytes) -> None:
     core = Protocol()
     core.call(PING)
     core.receive(data + b"\0")
@@ -80,14 +82,14 @@ def test_what_is_not_a_reply(data: bytes) -> None:
         core.next_reply()
 
 
-def test_a_reply_without_a_call() -> None:
+def test_a_reply_without_a_call_is_a_protocol_violation() -> None:
     core = Protocol()
     core.receive(message(parameters={}))
     with pytest.raises(ProtocolViolation, match="no call"):
         core.next_reply()
 
 
-def test_a_reply_without_an_end(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_oversized_reply_is_a_protocol_violation(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(protocol, "MAX_REPLY_BYTES", 10)
     core = Protocol()
     core.call(PING)
@@ -108,7 +110,7 @@ _ALMOST = st.dictionaries(st.sampled_from(["parameters", "error", "continues", "
 
 @given(st.lists(st.binary() | _ALMOST.map(lambda fields: message(**fields))), st.booleans())
 @pytest.mark.long
-def test_any_bytes_give_replies_or_the_one_exception(pieces: list[bytes], more: bool) -> None:
+def test_any_bytes_give_replies_or_a_protocol_violation(pieces: list[bytes], more: bool) -> None:
     core = Protocol()
     numbers = [core.call(PING, more=more)[0] for _ in range(3)]
     try:
@@ -122,5 +124,5 @@ def test_any_bytes_give_replies_or_the_one_exception(pieces: list[bytes], more: 
         assert str(error)
 
 
-def test_the_daemon_has_a_little_less_time() -> None:
+def test_the_daemons_timeout_is_slightly_shorter_than_the_clients() -> None:
     assert [daemon_timeout_ms(seconds) for seconds in (5, 1, 0.0001)] == [4500, 800, 1]

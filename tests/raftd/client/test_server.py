@@ -31,7 +31,7 @@ def client(make_client: MakeClient, live_path: Path) -> Iterator[Client]:
         yield client
 
 
-def test_a_key_and_its_past(client: Client) -> None:
+def test_a_key_its_earlier_versions_and_its_history_can_be_read(client: Client) -> None:
     first, second = client.put("app/mode", "blue"), client.put("app/mode", "green")
     assert (first.existed, second.existed) == (False, True)
     item = client.get("app/mode")
@@ -47,7 +47,7 @@ def test_a_key_and_its_past(client: Client) -> None:
     assert [event.text for event in client.history("app/", prefix=True, limit=2)] == [None, "green"]
 
 
-def test_a_long_range_and_a_long_history(client: Client) -> None:
+def test_a_long_range_and_a_long_history_are_complete(client: Client) -> None:
     names = [f"k{number:04}" for number in range(2500)]
     for begin in range(0, 2500, 500):
         assert client.txn([], [Put(name, name) for name in names[begin : begin + 500]])
@@ -96,7 +96,7 @@ def test_keys_are_deleted_with_their_lease_or_session(client: Client, node: Fake
         lease.keep_alive()
 
 
-def test_errors_of_the_server(client: Client, node: FakeNode) -> None:
+def test_the_servers_errors_become_exceptions(client: Client, node: FakeNode) -> None:
     with pytest.raises(Invalid, match="a key has"):
         client.put("", "v")
     with pytest.raises(Invalid, match="rejected the parameter revision"):

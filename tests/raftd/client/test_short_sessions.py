@@ -24,6 +24,6 @@ def test_the_reserve_shrinks_with_the_ttl(client, daemon, monkeypatch):
 
 
 @pytest.mark.parametrize(("ttl", "reserve"), [(0, None), (61, 1), (math.nan, 1), (2, 2), (2, -1)])
-def test_impossible_times(client, ttl, reserve):
+def test_an_invalid_ttl_or_reserve_raises_value_error(client, ttl, reserve):
     with pytest.raises(ValueError, match=r"seconds\)?, not"):
         client.session(ttl=ttl, reserve=reserve)

@@ -21,7 +21,9 @@ def after(daemon: FakeDaemon) -> list[int]:
     return [call["after"] for call in daemon.asked("Watch")]
 
 
-def test_from_now(client: Client, daemon: FakeDaemon) -> None:
+def test_a_watch_without_a_revision_starts_at_the_current_one(
+    client: Client, daemon: FakeDaemon
+) -> None:
     daemon.answers["Range"] = keys(10)
     daemon.answers["Watch"] = Stream(
         [
@@ -39,7 +41,7 @@ def test_from_now(client: Client, daemon: FakeDaemon) -> None:
     assert daemon.asked("Watch") == [{"key": base64("app/"), "prefix": True, "after": 10}]
 
 
-def test_calls_go_on_beside_a_watch(client: Client, daemon: FakeDaemon) -> None:
+def test_other_calls_work_while_a_watch_is_open(client: Client, daemon: FakeDaemon) -> None:
     daemon.answers["Watch"] = Stream([change(11, event(11, "k"))])
     daemon.answers["Get"] = {"item": item("k", "v")}
     with client.watch("k", after=10) as changes:
@@ -78,7 +80,7 @@ def test_after_trimmed_history_the_keys_are_read_again(client: Client, daemon: F
     assert daemon.asked("Range")[1]["revision"] == 60
 
 
-def test_it_can_begin_with_the_keys_that_exist(client: Client, daemon: FakeDaemon) -> None:
+def test_a_watch_can_begin_with_the_existing_keys(client: Client, daemon: FakeDaemon) -> None:
     daemon.answers["Range"] = keys(60, item("app", "1"))
     daemon.answers["Watch"] = Stream([change(61, event(61, "app", "2"))])
     with client.watch("app", current=True) as changes:
@@ -86,13 +88,15 @@ def test_it_can_begin_with_the_keys_that_exist(client: Client, daemon: FakeDaemo
     assert (first.resync, first.events[0].text, second.events[0].text) == (True, "1", "2")
 
 
-def test_a_key_that_only_begins_alike_is_another_one(client: Client, daemon: FakeDaemon) -> None:
+def test_a_watch_of_one_key_ignores_longer_keys_with_the_same_prefix(
+    client: Client, daemon: FakeDaemon
+) -> None:
     daemon.answers["Range"] = keys(60, item("app2", "1"), more=True)
     with client.watch("app", current=True) as changes:
         assert next(changes).events == ()
 
 
-def test_after_a_timeout_it_goes_on(client: Client, daemon: FakeDaemon) -> None:
+def test_a_watch_continues_after_a_timeout(client: Client, daemon: FakeDaemon) -> None:
     go_on = threading.Event()
     daemon.answers["Watch"] = Stream([change(11), go_on, change(12, event(12, "k"))])
     with client.watch("k", after=10, timeout=0.1) as changes:

@@ -74,7 +74,7 @@ def test_systemd_names_the_exit_statuses() -> None:
     assert set(ExitStatus) == {0, 1, *names}
 
 
-def test_a_wrong_command_line_ends_with_status_64() -> None:
+def test_a_wrong_command_line_exits_with_status_64() -> None:
     for wrong in (["rum"], ["run", "--confg", "x"], ["inspect"]):
         assert CliRunner().invoke(cli, wrong).exit_code == ExitStatus.USAGE
 
@@ -125,7 +125,7 @@ def test_configuration_errors_have_their_priority_in_the_journal(
 
 
 @pytest.mark.parametrize("command", [["check-config"], ["run", "--config"]])
-def test_an_unreadable_configuration_ends_with_status_78(
+def test_an_unreadable_configuration_exits_with_status_78(
     tmp_path: Path, command: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It is not reported as a wrong command line."""

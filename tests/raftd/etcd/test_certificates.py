@@ -27,7 +27,7 @@ def shown(own, trusted, host):
     return handshake(server, ssl.create_default_context(cadata=trusted), host).getpeercert()
 
 
-def test_it_is_renewed_under_the_same_authority(tmp_path):
+def test_the_ports_certificate_is_renewed_under_the_same_ca(tmp_path):
     trusted = OwnCertificate(tmp_path, 1).authority
     own, now = OwnCertificate(tmp_path, 1), time.time()
     renewed = [own.renew({"a"}, now + days * DAY) for days in (0, 59, 61, 62, 0)]
@@ -55,7 +55,9 @@ def test_the_members_ca_is_refused_for_clients(tmp_path, tmp_path_factory):
     assert port_tls.read(Etcd(urls("https://a:1"), ca_file=namesake.file), one.file).authority
 
 
-async def test_only_administrators_list_a_client_and_never_a_member(autojump_clock, tmp_path):
+async def test_only_administrators_can_add_clients_and_never_with_a_members_certificate(
+    autojump_clock, tmp_path
+):
     authority.create(tmp_path)
     authority.issue(tmp_path, "n1", 1)
     async with serving(tmp_path) as (api, _):

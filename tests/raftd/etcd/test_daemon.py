@@ -40,7 +40,7 @@ def is_served(client):
         return False
 
 
-def test_tls_names_clients_refuses_others_and_reloads(tmp_path, tmp_path_factory):
+def test_tls_identifies_clients_refuses_strangers_and_survives_a_reload(tmp_path, tmp_path_factory):
     authority = Authority(tmp_path)
     app, old = authority.issue("app"), authority.issue("old")
     foreign = Authority(tmp_path_factory.mktemp("other")).issue("app")

@@ -142,7 +142,9 @@ def counting(taken, name):
 @pytest.mark.parametrize(
     ("seed", "steps"), [(0, 25), *(pytest.param(n, 200, marks=pytest.mark.long) for n in (1, 2))]
 )
-async def test_answers_and_commands_are_equal(autojump_clock, port, monkeypatch, seed, steps):
+async def test_both_paths_produce_the_same_responses_and_commands(
+    autojump_clock, port, monkeypatch, seed, steps
+):
     dice, taken, revisions = random.Random(seed), Counter(), {}
     for name in ("get", "put", "txn"):
         monkeypatch.setattr(FastPath, name, counting(taken, name))

@@ -56,7 +56,9 @@ async def _follow(watch, told):
             told.append((await watch.next()).revision)
 
 
-async def test_a_node_that_cannot_apply_sends_waiting_clients_away(autojump_clock, port):
+async def test_a_node_that_cannot_apply_makes_waiting_clients_use_another_node(
+    autojump_clock, port
+):
     async def waiting():
         return [
             await port.begin("Watch", create(b"a")),

@@ -9,7 +9,7 @@ async def queue(port, method, lease, headers=(), **more):
     return await port.begin(method, {"name": b"job", "lease": lease, **more}, headers=headers)
 
 
-async def test_a_lock_passes_over_those_who_left_or_lost_their_lease(autojump_clock, port):
+async def test_a_lock_skips_waiters_that_gave_up_or_lost_their_lease(autojump_clock, port):
     first, leaves, expires = [await queue(port, "Lock", lease) for lease in (9, 8, 7)]
     impatient = await queue(port, "Lock", 6, [("grpc-timeout", "1S")])
     second, third = [await queue(port, "Lock", lease) for lease in (5, 4)]
@@ -25,7 +25,9 @@ async def test_a_lock_passes_over_those_who_left_or_lost_their_lease(autojump_cl
     await port.call("Unlock", key=b"job/5")
 
 
-async def test_a_call_that_was_given_up_does_not_free_the_lock_of_its_retry(autojump_clock, port):
+async def test_a_canceled_call_does_not_release_a_lock_that_its_key_has_acquired(
+    autojump_clock, port
+):
     await queue(port, "Lock", 1)
     abandoned = await queue(port, "Lock", 2)
     port.isolate()
@@ -49,7 +51,9 @@ async def test_an_observer_sees_each_leader_and_each_value(autojump_clock, port)
     assert [each.kv.value for each in observer.responses] == [b"1", b"again", b"2"]
 
 
-async def test_only_a_waiter_without_its_key_is_refused_its_last_question(autojump_clock, port):
+async def test_the_query_for_a_predecessor_fails_only_for_a_waiter_whose_key_is_gone(
+    autojump_clock, port
+):
     async def ask(created):
         newest = {"limit": 1, "sort_order": "DESCEND", "sort_target": "CREATE"}
         interval = {"key": b"job/", "range_end": b"job0"}

@@ -45,7 +45,7 @@ async def test_a_token_has_the_clients_rights_at_every_node(autojump_clock, tmp_
     assert token[-64:].encode() not in saved
 
 
-async def test_an_open_port_answers_as_before_but_never_falls_back(autojump_clock, tmp_path):
+async def test_an_open_port_needs_no_login_but_rejects_an_invalid_token(autojump_clock, tmp_path):
     async with doors(tmp_path, needs_login=False) as (one, _):
         assert await one.read("Basic of a proxy") == "served"
         await one.add()
@@ -76,8 +76,8 @@ async def test_a_node_catches_up_before_it_calls_a_token_invalid(autojump_clock,
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.long)])
-async def test_tokens_and_streams_follow_the_list(autojump_clock, tmp_path, seed):
-    """A token counts until the password is set again, and no stream outlives its rights."""
+async def test_tokens_and_streams_follow_changes_to_the_client_list(autojump_clock, tmp_path, seed):
+    """A token is valid until the password is set again, and no stream outlives its rights."""
     dice, tokens, streams, prefix = random.Random(seed), {}, [], None
     async with doors(tmp_path) as both:
         for step in dice.sample(["password", "rights", "remove", "nothing"] * 3, 12):
@@ -109,7 +109,7 @@ async def test_tokens_and_streams_follow_the_list(autojump_clock, tmp_path, seed
                     streams.append((stream, len(stream.responses)))
 
 
-async def test_a_request_that_is_held_back_does_not_keep_its_rights(autojump_clock, tmp_path):
+async def test_an_incomplete_request_fails_when_its_client_is_removed(autojump_clock, tmp_path):
     async with doors(tmp_path) as (one, _):
         await one.add()
         put = one.raw("Put", b"", end=False, headers=[("token", await one.log_in())])
@@ -176,7 +176,7 @@ async def test_guessing_is_limited_and_locks_no_client_out(autojump_clock, tmp_p
         assert await one.read(await stranger.log_in()) == "served"
 
 
-async def test_a_client_gains_no_credential_unasked(autojump_clock, tmp_path, monkeypatch):
+async def test_a_client_never_gains_a_credential_implicitly(autojump_clock, tmp_path, monkeypatch):
     async with doors(tmp_path) as (one, _):
         assert not (await one.add()).is_known_by_common_name
         assert not (await one.add(password=None)).is_known_by_common_name

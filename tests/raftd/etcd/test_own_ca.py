@@ -72,7 +72,7 @@ def list_of(subject, days):
     return run(f"ca -config form -cert lister.pem -keyfile ca.key -gencrl {times}")
 
 
-def test_a_ca_that_ages(desk):
+def test_expiring_certificates_and_revocation_lists_are_enforced_and_reported(desk):
     authorities = issue("old", "Own", (-400, -1), "ca") + issue("ca", "Own", root="ca")
     for name, subject in [("app", None), ("revoked", "app"), ("two", "app/CN=bob")]:
         issue(name, subject)
@@ -122,7 +122,7 @@ def test_members_keep_using_an_expired_list(tmp_path, monkeypatch):
         credentials.load(files(tmp_path, "n2"), "n2")
 
 
-def test_passwords_beside_certificates(desk, monkeypatch):
+def test_clients_with_passwords_and_with_certificates_share_a_port(desk, monkeypatch):
     def typed(data, words, code=0):
         monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(data)))
         return desk.ctl(f"clients add {words} --password", code)

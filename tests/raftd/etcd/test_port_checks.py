@@ -10,7 +10,9 @@ from raftd.workloads import keys
 from tests.raftd.api.findings import causes
 
 
-async def test_single_ports_unknown_names_and_refused_logins(autojump_clock, port, monkeypatch):
+async def test_a_lone_port_an_unresolvable_name_and_refused_logins_are_reported(
+    autojump_clock, port, monkeypatch
+):
     leader, endpoints = await port.cluster.leader(), port.port.api.endpoints
     other = endpoints.id_of(leader.name)
 

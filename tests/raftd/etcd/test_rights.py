@@ -68,7 +68,7 @@ def test_changes_reach_open_connections(desk):
     assert has_ended(stays)
 
 
-def test_own_ca_beside_listed_certificates(desk, tmp_path):
+def test_an_administrators_ca_and_listed_certificates_work_together(desk, tmp_path):
     (tmp_path / "other").mkdir()
     own, other = Authority(tmp_path), Authority(tmp_path / "other")
     for name in ("app", "unlisted", "pinned", "revoked", "twin"):
@@ -135,7 +135,7 @@ def test_the_commands_explain_mistakes(desk):
 
 
 @pytest.mark.skipif(not all(map(shutil.which, ["etcdctl", "curl"])), reason="needs etcdctl, curl")
-def test_real_clients_at_a_follower(desk):
+def test_etcdctl_curl_and_grpc_are_limited_to_their_rights_at_a_follower(desk):
     cluster = desk.start(3)
     follower, third = cluster.others(desk.node)
     desk.fetch_ca(3)

@@ -38,7 +38,7 @@ async def saved(port, rpc):
     return Snapshot(io.BytesIO(b"".join(each.blob for each in rpc.responses)))
 
 
-async def test_it_has_the_newest_keys_but_nothing_of_raftds_own(autojump_clock, saving):
+async def test_a_snapshot_has_the_newest_keys_but_no_reserved_ones(autojump_clock, saving):
     for lease in (7, 8):
         await saving.call("LeaseGrant", ID=lease, TTL=60)
         await saving.call("Put", key=b"of %d" % lease, lease=lease)
@@ -67,7 +67,7 @@ async def test_the_next_client_waits_for_one_that_leaves_or_stalls(autojump_cloc
     assert nameless_files(saving) == []
 
 
-async def test_it_is_refused_before_the_disk_is_low(autojump_clock, saving):
+async def test_a_snapshot_is_refused_if_the_disk_would_run_low(autojump_clock, saving):
     await saving.call("Put", key=b"a", value=bytes(900_000))
     saving.disk.f_bavail = saving.disk.f_blocks // 10 + 500_000
     code, text = await saving.call("Snapshot")
@@ -75,7 +75,7 @@ async def test_it_is_refused_before_the_disk_is_low(autojump_clock, saving):
     assert "disk would run low on space" in text
 
 
-async def test_it_needs_all_rights(autojump_clock, port):
+async def test_a_snapshot_requires_unrestricted_rights(autojump_clock, port):
     caller = Caller.remote("app", rights=Rights((b"",), (b"",), True))
     with pytest.raises(NotPermitted):
         async with port.port.api.exports.copy(snapshot_file.write, caller=caller, timeout=5):

@@ -24,7 +24,7 @@ async def test_a_request_may_arrive_byte_by_byte(scheduler):
         assert answers[-1].endswith(b"Content-Length: 2\r\n\r\nab")
 
 
-async def test_continue_head_and_http_1_0(scheduler):
+async def test_expect_continue_head_and_http_1_0_are_supported(scheduler):
     async with Server(scheduler) as server:
         wire = server.connect()
         assert b" 100 " in await wire.ask(post(b"a", extra=b"Expect: 100-continue\r\n")[:-1])
@@ -93,7 +93,9 @@ async def test_large_requests_leave_memory_for_small_ones(scheduler):
         assert b" 200 " in await server.connect().ask(post(b"small"))
 
 
-async def test_at_the_limit_strangers_go_first_and_then_the_host_with_the_most(scheduler):
+async def test_at_the_limit_unused_connections_are_closed_first_and_then_the_busiest_hosts(
+    scheduler,
+):
     async with Server(scheduler, connections=4) as server:
         old = [server.connect() for _ in range(4)]
         for wire in old:

@@ -52,7 +52,7 @@ async def test_connect_is_refused(scheduler):
 
 
 @pytest.mark.parametrize("method", [b"GET", b"POST"])
-async def test_only_a_page_is_answered_after_the_client_has_closed_its_direction(scheduler, method):
+async def test_only_a_get_is_answered_after_the_client_has_stopped_sending(scheduler, method):
     async with Server(scheduler) as server:
         wire = server.connect()
         await wire.send(b"%s /keep HTTP/1.1\r\nHost: x\r\n\r\n" % method)

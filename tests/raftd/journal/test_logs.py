@@ -172,7 +172,7 @@ def test_handlers_of_the_root_logger_receive_nothing(
     assert capsys.readouterr().err.endswith("warning state: once\n")
 
 
-def test_other_spellings_and_the_modules_of_the_first_release():
+def test_other_spellings_and_the_first_releases_module_names_are_accepted():
     assert parse("WARN,Driver=debug,kv=error,admin=info,server=trace") == parse(
         "warning,node=debug,state=error,varlink=info,daemon=trace"
     )

@@ -111,7 +111,7 @@ async def test_a_partitioned_node_is_live_but_not_ready(autojump_clock, tmp_path
         assert (await scraper.metrics())["findings critical"] == 0
 
 
-async def test_a_stalled_disk(autojump_clock, tmp_path):
+async def test_a_stalled_disk_fails_livez_but_not_the_metrics(autojump_clock, tmp_path):
     async with scraped(tmp_path) as (etcd, scraper):
         held = [Held(etcd.host, name) for name in ("save", "_sizes")]
         try:
@@ -128,7 +128,7 @@ async def test_a_stalled_disk(autojump_clock, tmp_path):
         assert found[f"{bucket} 16.384"] - found[f"{bucket} 8.192"] == 1
 
 
-async def test_a_stalled_event_loop(tmp_path, autojump_clock):
+async def test_a_stalled_event_loop_appears_in_the_metrics(tmp_path, autojump_clock):
     async with scraped(tmp_path) as (_, scraper):
         await trio.sleep(10)
         assert (await scraper.metrics())["event_loop_delay_seconds_sum"] < 0.01
@@ -147,14 +147,14 @@ async def test_many_scrapers_share_the_work(autojump_clock, tmp_path):
     assert len(set(times)) in {1, 2}
 
 
-async def test_other_requests(autojump_clock, tmp_path):
+async def test_head_is_served_and_other_paths_and_methods_are_rejected(autojump_clock, tmp_path):
     async with scraped(tmp_path) as (_, scraper):
         assert await scraper.get("/readyz", "HEAD") == (200, "")
         assert (await scraper.get("/"))[0] == 404
         assert (await scraper.get("/metrics", "POST"))[0] == 405
 
 
-def test_the_setting():
+def test_listen_accepts_only_plaintext_addresses_with_a_port():
     check = CHECKS["listen"]
     assert check("[::1]:9723") == check(["http://[::1]:9723/"]) != check("") == check([])
     for wrong in (9723, True, ":9723", "host", "https://a:1", "tcp://a:1", ["a:1", "a:1"], [""]):

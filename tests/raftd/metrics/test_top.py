@@ -44,7 +44,7 @@ def test_rates_and_latencies_are_those_of_the_interval():
     assert quantile(0.99, {1: 0, 2: 0, math.inf: 5}) == 2
 
 
-def test_sparklines():
+def test_a_sparkline_scales_its_values_and_shows_gaps():
     assert view.sparkline([0, 1, None, 50, 100], view.BLOCKS) == "▁▂ ▅█"
     assert view.sparkline([0, 0], view.ASCII_BLOCKS) == "__"
 

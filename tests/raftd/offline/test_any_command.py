@@ -27,7 +27,7 @@ def test_nothing_changes_without_a_confirmation(directory: Path) -> None:
 
 
 @pytest.mark.parametrize("command", COMMANDS)
-def test_a_running_node(directory: Path, command: str) -> None:
+def test_the_directory_of_a_running_node_is_refused(directory: Path, command: str) -> None:
     """pitfall 76: the tools leave it alone, and say which process it is."""
     disk = reopen(directory)
     result = raftd(command, directory)
@@ -37,7 +37,7 @@ def test_a_running_node(directory: Path, command: str) -> None:
 
 
 @pytest.mark.parametrize("command", COMMANDS)
-def test_no_data_directory(tmp_path: Path, command: str) -> None:
+def test_a_missing_or_foreign_directory_is_refused(tmp_path: Path, command: str) -> None:
     missing = tmp_path / "missing"
     result = raftd(command, missing)
     assert (result.exit_code, result.stderr) == (64, f"error: {missing}: no such directory\n")
@@ -51,7 +51,9 @@ def test_no_data_directory(tmp_path: Path, command: str) -> None:
 
 
 @pytest.mark.parametrize("command", COMMANDS)
-def test_hostile_files(directory: Path, command: str) -> None:
+def test_unexpected_file_types_and_contents_give_a_short_error(
+    directory: Path, command: str
+) -> None:
     """pitfall 77: the command ends with one sentence. It never hangs or shows a traceback."""
     for name in ("node-id", "peers", "hard-state", "wal", "snapshots"):
         for trick in ("fifo", "directory", "loop", "zeros", "random", "file"):
@@ -87,7 +89,7 @@ def _replace(target: Path, trick: str) -> None:
     ("number", "status"),
     [(errno.EACCES, 64), (errno.ENOSPC, 75), (errno.EDQUOT, 75), (errno.EIO, 74)],
 )
-def test_errors_of_the_operating_system(
+def test_an_operating_system_error_gives_its_message_and_exit_status(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int, status: int
 ) -> None:
     def fail(*_: object) -> None:

@@ -14,7 +14,7 @@ from raftd.storage.snapshots import file_name
 from tests.raftd.offline.node import raftd
 
 
-def test_a_whole_directory(directory: Path) -> None:
+def test_an_intact_directory_is_described(directory: Path) -> None:
     result = raftd("inspect", directory)
     assert result.exit_code == 0
     assert re.search(r"Node +n1, stopped cleanly at entry 60", result.stdout)
@@ -24,7 +24,7 @@ def test_a_whole_directory(directory: Path) -> None:
     assert result.stdout.endswith("and the node can start.\n")
 
 
-def test_a_damaged_directory(damaged: Path) -> None:
+def test_a_corrupt_directory_exits_with_status_65_and_still_shows_entries(damaged: Path) -> None:
     result = raftd("inspect", damaged)
     assert result.exit_code == 65
     assert "checksum" in result.stderr
@@ -32,7 +32,7 @@ def test_a_damaged_directory(damaged: Path) -> None:
     assert raftd("inspect", damaged, "--entries", "1-3").stdout.count("put") == 3
 
 
-def test_a_damaged_directory_as_json(damaged: Path) -> None:
+def test_the_json_output_identifies_the_corrupt_segment(damaged: Path) -> None:
     result = raftd("inspect", damaged, "--json")
     assert result.exit_code == 65
     found = json.loads(result.stdout)
@@ -57,7 +57,7 @@ def test_a_corrupt_file_that_is_no_longer_needed(directory: Path) -> None:
     assert "No corruption found" not in raftd("inspect", directory).stdout
 
 
-def test_entries(directory: Path) -> None:
+def test_the_requested_entries_are_listed(directory: Path) -> None:
     result = raftd("inspect", directory, "--entries", "3-5")
     assert [line.split()[0] for line in result.stdout.splitlines()] == ["INDEX", "3", "4", "5"]
     assert "put key4, 60 bytes" in result.stdout
@@ -78,11 +78,11 @@ def test_writers_have_the_same_names_as_in_raftctl(uid):
         ("70-80", "error: cannot find entries 70 to 80: the log has entries 1 to 60\n"),
     ],
 )
-def test_entries_that_do_not_exist(directory: Path, wanted: str, message: str) -> None:
+def test_missing_entries_exit_with_status_64(directory: Path, wanted: str, message: str) -> None:
     result = raftd("inspect", directory, "--entries", wanted)
     assert (result.exit_code, result.stdout) == (64, "")
     assert message in result.stderr
 
 
-def test_a_range_that_begins_in_the_log(directory: Path) -> None:
+def test_a_range_beyond_the_end_of_the_log_lists_the_existing_entries(directory: Path) -> None:
     assert len(raftd("inspect", directory, "--entries", "60-80").stdout.splitlines()) == 2

@@ -112,7 +112,9 @@ def test_backups_can_be_where_only_root_has_access(
     assert "No corruption found" in raftd("inspect", new)
 
 
-def test_a_directory_that_its_owner_cannot_enter(directory: Path, tmp_path: Path) -> None:
+def test_a_directory_that_its_owner_cannot_enter_is_refused_with_advice(
+    directory: Path, tmp_path: Path
+) -> None:
     directory.rename(tmp_path / "copy")
     assert raftd("inspect", tmp_path / "copy", status=64) == (
         f"error: {tmp_path}/copy: permission denied: user nobody owns this directory or a parent,"
@@ -120,7 +122,7 @@ def test_a_directory_that_its_owner_cannot_enter(directory: Path, tmp_path: Path
     )
 
 
-def test_a_directory_of_root_in_the_home_of_a_user(place: Path) -> None:
+def test_roots_directory_in_a_users_home_is_opened_as_that_user(place: Path) -> None:
     """That user could replace the directory by a link."""
     fill(place / "home" / "n1")
     os.chown(place / "home", SERVICE, SERVICE)

@@ -126,7 +126,7 @@ def test_another_backup_or_label_makes_another_cluster(
         assert "from different backups" in str(cluster_id.difference(ids[0], other))
 
 
-def test_a_first_index_that_raftd_has_not_chosen(file: Path, tmp_path: Path) -> None:
+def test_a_first_index_that_raftd_cannot_have_chosen_is_refused(file: Path, tmp_path: Path) -> None:
     config = configuration(tmp_path, "n1")
     for wrong in (LAST + 1, LAST + 10**9 - 1, 2**46 + 1, "x"):
         refused = restore(file, "--config", config, "--first-index", wrong)
@@ -144,11 +144,13 @@ def test_a_first_index_that_raftd_has_not_chosen(file: Path, tmp_path: Path) -> 
     ],
     ids=["usual", "clock at 1970", "restored a moment ago"],
 )
-def test_the_first_index(last: int, seconds: int, expected: int) -> None:
+def test_the_first_index_depends_on_the_backup_and_the_time(
+    last: int, seconds: int, expected: int
+) -> None:
     assert first_index(last, seconds * 10**9) == expected
 
 
-def test_a_clock_that_is_centuries_ahead(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_clock_that_is_centuries_ahead_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
     """Such an index would not fit into the tables."""
     with pytest.raises(SystemExit):
         first_index(60, 10_000_000_000 * 10**9)
@@ -170,7 +172,7 @@ def test_a_node_with_data_keeps_them(file: Path, tmp_path: Path) -> None:
     assert node.cluster_id(tmp_path / "new" / "n1") == made
 
 
-def test_a_backup_that_does_not_exist(tmp_path: Path) -> None:
+def test_a_missing_backup_exits_with_status_64(tmp_path: Path) -> None:
     """The command line is wrong. Status 74 would say that a disk has failed."""
     config = configuration(tmp_path, "n1")
     result = restore(tmp_path / "nope", "--config", config)
@@ -200,7 +202,9 @@ def test_after_a_damaged_backup_another_can_be_restored(file: Path, tmp_path: Pa
 
 
 @pytest.mark.long
-def test_hosts_whose_configurations_differ(etc: Path, tmp_path: Path) -> None:
+def test_hosts_with_different_configurations_need_the_members_option(
+    etc: Path, tmp_path: Path
+) -> None:
     """node3 joined later, and only its own configuration contains it."""
     file, data = save(tmp_path, NEW), tmp_path / "data"
     configure(etc, "node1", OLD)

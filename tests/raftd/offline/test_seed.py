@@ -33,7 +33,7 @@ def make(files: SimulatedFiles, state: bytes = STATE, *, replace: bool = False) 
 
 @pytest.mark.parametrize("replace", [False, True])
 @pytest.mark.long
-def test_power_cuts(replace: bool) -> None:
+def test_a_power_cut_leaves_an_empty_or_a_complete_directory(replace: bool) -> None:
     files, dice = SimulatedFiles(seed=1), random.Random(1)
     if replace:
         make(files, b"an older state")
@@ -58,7 +58,7 @@ def test_power_cuts(replace: bool) -> None:
     assert found["whole"] > found["empty"]
 
 
-def test_a_state_that_cannot_be_written() -> None:
+def test_a_failed_write_of_the_state_leaves_no_snapshot_and_can_be_retried() -> None:
     files = SimulatedFiles()
 
     def fail(path: Path) -> None:

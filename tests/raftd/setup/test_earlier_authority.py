@@ -10,7 +10,7 @@ pytestmark = needs_openssl
 
 
 @pytest.mark.long
-def test_it_renews_and_revokes_its_certificates(tmp_path):
+def test_a_ca_of_the_first_release_renews_and_revokes_its_certificates(tmp_path):
     place = tmp_path / "tls"
     place.mkdir()
     words = "req -x509 -subj /CN=ca -keyout ca.key -out ca.pem -addext keyUsage=keyCertSign,cRLSign"

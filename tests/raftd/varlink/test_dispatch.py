@@ -181,7 +181,7 @@ async def test_an_assertion_error_is_raised(socket: Socket, node: FakeNode) -> N
 # org.varlink.service
 
 
-def test_info_and_descriptions(socket: Socket) -> None:
+def test_the_service_lists_and_describes_its_interfaces(socket: Socket) -> None:
     def answer(name: str, *arguments: Any) -> Any:
         full = f"org.varlink.service.{name}"
         return socket.handlers.method(full).handler(SOMEBODY, *arguments)

@@ -29,7 +29,7 @@ def convert(method: idl.Method, parameters: dict[str, Any]) -> Any:
     return msgspec.json.decode(msgspec.json.encode(parameters), type=method.parameters)
 
 
-def test_types_of_every_kind() -> None:
+def test_every_kind_of_type_is_parsed() -> None:
     interface = idl.parse(TEXT)
     assert interface.name == "org.example.more"
     assert list(interface.methods) == ["Do", "Nothing"]

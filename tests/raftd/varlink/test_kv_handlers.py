@@ -47,7 +47,7 @@ async def test_any_bytes_are_keys_and_values(socket: Socket, node: FakeNode) -> 
     assert (await socket.call("KV.Get", key=text))["item"]["value"] == text
 
 
-async def test_range(socket: Socket, node: FakeNode) -> None:
+async def test_a_range_is_limited_by_its_parameters(socket: Socket, node: FakeNode) -> None:
     for key in (A, B, C):
         await socket.call("KV.Put", key=key, value=key)
 
@@ -75,7 +75,7 @@ async def test_a_lease_is_shown_if_there_is_one(socket: Socket, node: FakeNode) 
     assert (await socket.call("KV.Get", key=A))["item"]["lease"] == 7
 
 
-async def test_a_key_cannot_be_put_with_what_is_no_lease(socket: Socket, node: FakeNode) -> None:
+async def test_a_put_with_an_invalid_lease_id_is_refused(socket: Socket, node: FakeNode) -> None:
     for lease in (0, -1, 2**63):
         assert await refused(socket, "KV.Put", key=A, value=B, lease=lease) == invalid("lease")
     assert node.proposals == []
@@ -89,7 +89,9 @@ async def test_delete_with_a_prefix(socket: Socket, node: FakeNode) -> None:
     assert node.items == {}
 
 
-async def test_the_past(socket: Socket, node: FakeNode) -> None:
+async def test_earlier_revisions_and_the_history_can_be_read(
+    socket: Socket, node: FakeNode
+) -> None:
     await socket.call("KV.Put", Call(Caller(7)), key=A, value=B)
     await socket.call("KV.Put", key=A, value=C)
     assert (await socket.call("KV.Get", key=A, revision=1))["item"]["value"] == B
@@ -106,14 +108,16 @@ async def test_the_past(socket: Socket, node: FakeNode) -> None:
         assert await refused(socket, f"KV.{method}", key=A, **{name: 0}) == invalid(name)
 
 
-async def test_the_past_is_trimmed(socket: Socket, node: FakeNode) -> None:
+async def test_reading_a_trimmed_revision_fails(socket: Socket, node: FakeNode) -> None:
     await socket.call("KV.Put", key=A, value=B)
     await node.propose(commands.encode(commands.Trim(2)), uid=0, timeout=1)
     answer = await refused(socket, "KV.Get", key=A, revision=1)
     assert answer == ("KV.Trimmed", {"first": 2})
 
 
-async def test_a_transaction(socket: Socket, node: FakeNode) -> None:
+async def test_a_transaction_is_converted_and_its_outcome_is_returned(
+    socket: Socket, node: FakeNode
+) -> None:
     compare = [
         {"key": A, "absent": True},
         {"key": B, "is": "!=", "value": C},
@@ -206,7 +210,7 @@ def test_the_interface_describes_what_transactions_are_made_of() -> None:
         assert names == [field.encode_name for field in msgspec.structs.fields(struct)]
 
 
-async def test_a_command_that_makes_no_sense_is_invalid(socket: Socket) -> None:
+async def test_a_put_with_an_empty_key_is_invalid(socket: Socket) -> None:
     answer = await refused(socket, "KV.Put", key="", value=A)
     assert answer == ("KV.Invalid", {"reason": "a key has 1 to 4096 bytes"})
 

@@ -30,7 +30,9 @@ from tests.raftd.varlink.handler_calls import A, B, Socket, invalid, refused
 SESSION = f"{protocol.LEASES}.Session"
 
 
-async def test_a_lease_from_its_grant_to_its_end(socket: Socket, node: FakeNode) -> None:
+async def test_a_lease_can_be_granted_renewed_listed_closed_and_revoked(
+    socket: Socket, node: FakeNode
+) -> None:
     held = {"lease": 1, "ttl_ms": 30_000, "until_ms": 1_030_000}
     assert await socket.call("Leases.Grant", ttl_ms=30_000) == held
     await socket.call("KV.Put", key=A, value=B, lease=1)
@@ -48,7 +50,9 @@ async def test_a_lease_from_its_grant_to_its_end(socket: Socket, node: FakeNode)
     assert node.items == {}
 
 
-async def test_errors(socket: Socket, node: FakeNode) -> None:
+async def test_failed_lease_calls_have_the_errors_of_the_interface(
+    socket: Socket, node: FakeNode
+) -> None:
     lost = ("Leases.Lost", {"lease": 7, "reason": "it has ended, or was revoked"})
     assert await refused(socket, "Leases.KeepAlive", lease=7) == lost
     for method in ("KeepAlive", "Revoke"):
@@ -86,7 +90,7 @@ async def test_a_session_says_until_when_it_lasts(path: Path, node: FakeNode) ->
 
 
 @pytest.mark.system
-async def test_its_keys_are_deleted_at_once_when_its_client_is_gone(
+async def test_a_sessions_keys_are_deleted_when_its_client_disconnects(
     path: Path, node: FakeNode, autojump_clock: MockClock
 ) -> None:
     async with serving(path, node):
@@ -166,7 +170,9 @@ async def test_a_client_that_reads_nothing_for_days_keeps_its_session(
 
 
 @pytest.mark.system
-async def test_a_session_is_a_stream(path: Path, node: FakeNode) -> None:
+async def test_a_session_requires_a_streaming_call_and_valid_parameters(
+    path: Path, node: FakeNode
+) -> None:
     async with serving(path, node):
         client = await connect(path)
         assert error_name(await client.call(SESSION)) == "ExpectedMore"
@@ -201,7 +207,7 @@ async def test_locks_of_raftd_are_for_root(path: Path, node: FakeNode) -> None:
 
 
 @pytest.mark.system
-async def test_a_lock_has_a_name(path: Path, node: FakeNode) -> None:
+async def test_an_empty_or_overlong_lock_name_is_refused(path: Path, node: FakeNode) -> None:
     async with serving(path, node):
         client = await connect(path)
         for name in (b"", bytes(4080)):

@@ -167,7 +167,9 @@ async def test_removing_a_member_warns_about_its_valid_certificate(
     assert (told in await warnings(action="remove")) == (not dry_run)
 
 
-async def test_revoke_certificates(socket: Socket, node: FakeNode) -> None:
+async def test_a_revocation_list_is_applied_or_refused_with_the_reason(
+    socket: Socket, node: FakeNode
+) -> None:
     reply = await socket.call("Node.RevokeCertificates", ROOT, revoked="a list")
     assert reply == {"index": 7}
     assert node.changes == [(RevokeCertificates("a list"), False, False)]
@@ -184,7 +186,9 @@ async def test_a_refused_change_is_reported(socket: Socket) -> None:
 
 
 @pytest.mark.parametrize("drained", [True, False])
-async def test_drain(socket: Socket, node: FakeNode, drained: bool) -> None:
+async def test_drain_and_undrain_apply_to_this_node_or_a_given_member(
+    socket: Socket, node: FakeNode, drained: bool
+) -> None:
     method = "Node.Drain" if drained else "Node.Undrain"
     assert await socket.call(method, ROOT) == {"name": "node1"}
     assert await socket.call(method, ROOT, name="node2") == {"name": "node2"}

@@ -19,7 +19,9 @@ from tests.raftd.varlink.handler_calls import ROOT, Socket, checked, invalid, re
 # io.raftd.Node
 
 
-async def test_status_version_and_log(socket: Socket, node: FakeNode) -> None:
+async def test_the_status_the_version_and_log_entries_are_returned(
+    socket: Socket, node: FakeNode
+) -> None:
     node.append()
     node.append("command", uid=5, what="put a")
     status = (await socket.call("Node.GetStatus"))["status"]
@@ -82,7 +84,7 @@ async def indexes_of(socket: Socket, call: Call, **parameters: Any) -> list[int]
     return [entry["index"] for entry in reply["entries"]]
 
 
-async def test_following_needs_more(socket: Socket) -> None:
+async def test_following_the_log_requires_a_streaming_call(socket: Socket) -> None:
     answer = await refused(socket, "Node.ReadLog", follow=True)
     assert answer == ("org.varlink.service.ExpectedMore", {})
 

@@ -116,13 +116,13 @@ def test_a_file_that_is_not_a_socket_is_not_replaced(path: Path, make: object) -
     assert path.lstat().st_ino == before
 
 
-def test_a_path_that_is_too_long(tmp_path: Path) -> None:
+def test_a_path_that_is_too_long_is_refused(tmp_path: Path) -> None:
     path = tmp_path / ("é" * 60)
     with pytest.raises(SocketError, match="the limit is 107; set `socket` to a shorter path"):
         SocketFile(path, None)
 
 
-def test_a_directory_that_cannot_be_made(tmp_path: Path) -> None:
+def test_a_directory_that_cannot_be_created_is_reported(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(SocketError, match=r"\(.*/file\)"):
         SocketFile(tmp_path / "file" / "raftd.sock", None)

@@ -45,7 +45,7 @@ def b64(data: bytes) -> str:
     return b64encode(data).decode()
 
 
-def test_introspection(client: Any) -> None:
+def test_the_package_can_introspect_all_interfaces(client: Any) -> None:
     with client.open("org.varlink.service") as service:
         info = service.GetInfo()
     assert info["product"] == "raftd"
@@ -63,7 +63,7 @@ def test_introspection(client: Any) -> None:
         assert interface.members
 
 
-def test_key_values(kv: Any) -> None:
+def test_the_package_can_read_and_write_keys(kv: Any) -> None:
     key, value = b64(b"\x00\xff"), b64(bytes(range(256)))
     assert kv.Put(key, value) == {"revision": 1, "existed": False}
     assert kv.Get(key) == {
@@ -81,7 +81,7 @@ def test_key_values(kv: Any) -> None:
     assert kv.Delete(key, timeout_ms=1000)["deleted"] == 1
 
 
-def test_errors(kv: Any, interface: Any) -> None:
+def test_the_package_raises_the_errors_of_the_interfaces(kv: Any, interface: Any) -> None:
     with pytest.raises(varlink.VarlinkError) as caught:
         kv.Get(b64(b"a"))
     assert caught.value.error() == "io.raftd.KV.NotFound"
@@ -97,7 +97,7 @@ def test_errors(kv: Any, interface: Any) -> None:
     assert kv.Put(b64(b"a"), "")["existed"] is False
 
 
-def test_the_node(interface: Any, node: FakeNode) -> None:
+def test_the_package_can_call_the_node_interface(interface: Any, node: FakeNode) -> None:
     status = interface.GetStatus()["status"]
     assert status["leader"] == "node1"
     assert [member["role"] for member in status["members"]] == ["leader", "unknown"]
@@ -107,12 +107,12 @@ def test_the_node(interface: Any, node: FakeNode) -> None:
     assert interface.Reload() == {}
 
 
-def test_replies_as_objects(client: Any) -> None:
+def test_the_package_can_return_replies_as_objects(client: Any) -> None:
     with client.open("io.raftd.Node", namespaced=True) as interface:
         assert interface.GetStatus().status.members[0].name == "node1"
 
 
-def test_more(interface: Any, node: FakeNode) -> None:
+def test_the_package_receives_all_replies_of_a_stream(interface: Any, node: FakeNode) -> None:
     for _ in range(2500):
         node.append()
     parts = list(interface.ReadLog(count=2500, _more=True))
@@ -120,7 +120,7 @@ def test_more(interface: Any, node: FakeNode) -> None:
     assert parts[-1]["entries"][-1]["index"] == 2500
 
 
-def test_follow(interface: Any, kv: Any, node: FakeNode) -> None:
+def test_the_package_can_follow_the_log(interface: Any, kv: Any, node: FakeNode) -> None:
     node.append()
     stream = interface.ReadLog(first=1, follow=True, _more=True)
     assert next(stream)["entries"][0]["index"] == 1
@@ -129,14 +129,14 @@ def test_follow(interface: Any, kv: Any, node: FakeNode) -> None:
         assert [part["entries"][0]["index"] for part in islice(stream, 1)] == [index]
 
 
-def test_oneway(kv: Any, node: FakeNode) -> None:
+def test_the_package_can_make_oneway_calls(kv: Any, node: FakeNode) -> None:
     kv.Put(b64(b"a"), b64(b"1"), _oneway=True)
     assert kv.Put(b64(b"b"), "")["existed"] is False
     # The first write may be the last to finish, because the fake node has a task for each.
     wait_until(lambda: set(node.items) == {b"a", b"b"}, "both are done")
 
 
-def test_the_packages_command_line(address: str) -> None:
+def test_the_packages_command_line_works(address: str) -> None:
     def run(*words: str) -> str:
         command = [sys.executable, "-W", "ignore", "-m", "varlink.cli", *words]
         return subprocess.run(command, capture_output=True, text=True, check=True).stdout
