@@ -17,15 +17,14 @@ LOCK = f"{keys.UNITS}{UNIT}".encode()
 
 
 @pytest.fixture
-async def cluster(tmp_path):
-    async with running(tmp_path, 2, raft=CALM) as cluster:
-        await cluster.leader()
-        yield cluster
+async def host(tmp_path):
+    async with running(tmp_path, 1, raft=CALM) as cluster:
+        yield await cluster.leader()
 
 
 @pytest.fixture
-async def holder(cluster):
-    return await Agent(cluster["n1"]).join(Status.RUNS)
+async def holder(host):
+    return await Agent(host).join(Status.RUNS)
 
 
 async def leases_in_queue(agent):
@@ -40,23 +39,26 @@ async def connected(agent):
             yield
 
 
-async def test_a_node_dequeues_only_its_own_standbys(cluster, holder):
-    own = await Agent(cluster["n1"]).join()
-    remote = await Agent(cluster["n2"]).join()
-    own.api.locks.dequeue_dead_standbys()
-    await trio.sleep(RESUME_TIMEOUT + 0.5)
-    assert await leases_in_queue(holder) == [holder.lease, remote.lease]
+async def test_a_node_dequeues_only_its_own_standbys(tmp_path):
+    async with running(tmp_path, 2, raft=CALM) as cluster:
+        await cluster.leader()
+        holder = await Agent(cluster["n1"]).join(Status.RUNS)
+        own = await Agent(cluster["n1"]).join()
+        remote = await Agent(cluster["n2"]).join()
+        own.api.locks.dequeue_dead_standbys(delay=0)
+        await trio.sleep(0.5)
+        assert await leases_in_queue(holder) == [holder.lease, remote.lease]
 
 
-async def test_a_key_on_which_another_set_relies_is_not_dequeued(cluster, holder):
-    part = await Agent(cluster["n2"]).join(f"{Status.PART}other.service")
+async def test_a_key_on_which_another_set_relies_is_not_dequeued(host, holder):
+    part = await Agent(host).join(f"{Status.PART}other.service")
     part.api.locks.dequeue_dead_standbys()
     await trio.sleep(RESUME_TIMEOUT + 0.5)
     assert await leases_in_queue(holder) == [holder.lease, part.lease]
 
 
-async def test_a_standby_whose_agent_connects_in_time_keeps_its_place(cluster, holder):
-    standby = await Agent(cluster["n2"]).join()
+async def test_a_standby_whose_agent_connects_in_time_keeps_its_place(host, holder):
+    standby = await Agent(host).join()
     standby.api.locks.dequeue_dead_standbys()
     await trio.sleep(RESUME_TIMEOUT / 2)
     async with connected(standby):
@@ -65,11 +67,11 @@ async def test_a_standby_whose_agent_connects_in_time_keeps_its_place(cluster, h
 
 
 async def test_a_standby_that_queues_during_the_delay_is_not_dequeued_with_the_dead_one(
-    cluster, holder
+    host, holder
 ):
-    dead = await Agent(cluster["n2"]).join()
+    dead = await Agent(host).join()
     dead.api.locks.dequeue_dead_standbys()
     await trio.sleep(RESUME_TIMEOUT / 2)
-    new = await Agent(cluster["n2"]).join()
+    new = await Agent(host).join()
     await trio.sleep(RESUME_TIMEOUT)
     assert await leases_in_queue(holder) == [holder.lease, new.lease]

@@ -2,6 +2,7 @@
 
 import trio
 
+from raftd.api.auth import publishing
 from raftd.api.auth.publishing import POLL_INTERVAL, publish_node
 from raftd.api.base.access import DAEMON
 from raftd.api.kv.store import Store
@@ -72,19 +73,22 @@ async def test_a_node_follows_a_drain_from_the_time_of_a_partition(autojump_cloc
         assert host.node.report().drained
 
 
-async def test_a_node_that_is_behind_does_not_follow_a_withdrawn_drain_request(tmp_path):
+async def test_a_node_that_is_behind_does_not_follow_a_withdrawn_drain_request(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr(publishing, "POLL_INTERVAL", 1.0)
     async with running(tmp_path, raft=CALM) as cluster:
         leader = await cluster.leader()
         host, _ = await cluster.followers()
         key = f"raftd/drained/{host.name}".encode()
         start(host)
-        await trio.sleep(POLL_INTERVAL - 1)
+        await trio.sleep(0.2)
         await Store(leader.node).put(key, b"requested", **AS_DAEMON)
         await trio.sleep(0.5)
         assert await host.get(key.decode(), stale=True) == "requested"
         cluster.network.isolate(host.name, cluster.names)
         await Store(leader.node).delete(key, **AS_DAEMON)
-        await trio.sleep(1)  # the node's routine check finds the request in its own state
+        await trio.sleep(0.5)  # the node's routine check finds the request in its own state
         cluster.network.heal()
-        assert await values(leader, key, 2) == []
+        assert await values(leader, key, 1.5) == []
         assert not host.node.report().drained
