@@ -45,3 +45,18 @@ def test_a_running_daemon_imports_no_further_modules() -> None:
             text, *for_types = file.read_text().split("if TYPE_CHECKING:")
             text += "".join(each.partition("\n\n")[2] for each in for_types)
             assert late.findall(text) == [], file
+
+
+def test_no_module_imports_a_test_module():
+    """Code that several tests share belongs in a support module.
+
+    The test searches the text, so it also finds the imports of scripts that are kept in strings.
+    """
+    dotted_name = re.compile(r"\btests(?:\.\w+)*\.test_\w+")
+    from_package = re.compile(r"from tests[\w.]* import (?:\([^)]*|[^#\n]*)\btest_\w+")
+    imports = []
+    for file in sorted((REPOSITORY / "tests").rglob("*.py")):
+        source = file.read_text()
+        matches = dotted_name.findall(source) + from_package.findall(source)
+        imports += [f"{file.relative_to(REPOSITORY)}: {match}" for match in matches]
+    assert not imports, "\n".join(imports)
