@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
 
@@ -11,6 +12,7 @@ from raftd.ha.agent import valid_settings
 from raftd.ha.agent.call_log import CallLog
 from raftd.ha.agent.check_history import CheckHistory
 from raftd.ha.agent.eligibility import Eligibility
+from raftd.ha.agent.former_locks import FormerLocks
 from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.agent.maintenance_mode import MaintenanceMode
 from raftd.ha.agent.queue import Queue
@@ -78,14 +80,15 @@ class Agent:
         self.service_check = self._check
         """The health check, if it runs only while the set runs here. Its failure stops the set.
         At most one of the two checks is set: see `find_set`."""
-        self._former_locks: set[str] = set()
-        self._locks_read_for: tuple[int, tuple[str, ...]] | None = None
+        self._former_locks = FormerLocks(queue, self._stopper)
         self._warning = ""
         """The last refusal that `warn` was given, so that each refusal is logged only once."""
         self._set_warning = ""
         """The warning of the last verdict, for the agent's report."""
-        self._refresh_at = self._list_at = 0.0
-        """When the unit files and systemd's list of units are next examined."""
+        self._refresh_at = 0.0
+        """When the unit files are next examined."""
+        self._list_at = 0.0
+        """When systemd's list of units is next examined."""
         self._is_reloading = False
         """The reload has been logged, and the files that the successor needs are being read."""
         self._awaited_notify = False
@@ -96,7 +99,8 @@ class Agent:
 
     def _during_call(self) -> float:
         """Keep the lease and the health check going while a call waits for the node. Without a
-        leader, the agent spends most of its time in calls. Return when to repeat this."""
+        leader, the agent spends most of its time in calls. Return the seconds until the next
+        repetition."""
         interval_s = self.tenure.keep_alive()
         if self.state is State.RUNNING and self._check is not None and self.tenure.is_fresh:
             self._check.poll()
@@ -124,7 +128,8 @@ class Agent:
         return check is not None and not check.settings.required and bool(check.obstacle)
 
     def transition(self, event: Event, reason: str) -> None:
-        old, self.state = self.state, after(self.state, event)
+        old = self.state
+        self.state = after(old, event)
         self.host.debug(f"{old.name} -> {self.state.name} on {event.name}: {reason or event.value}")
 
     def set_eligibility(self, eligibility: Eligibility) -> None:
@@ -142,6 +147,7 @@ class Agent:
                 self.queue.publish_status(place, queue_status)
 
     def report(self, failure: str = "") -> None:
+        """Publish the agent's report if it has changed, and save the settings if that is due."""
         has_failed_check = self.eligibility.failure.startswith(FAILED_CHECK)
         known = Report(
             failure=failure,
@@ -162,20 +168,25 @@ class Agent:
     def update_blockers(self, wait: Wait, *, has_lock: bool = False) -> None:
         """Update the blockers and log new ones. Forget the failures that a repair explains."""
         blockers = self.blockers
-        before, links = blockers.found, blockers.links
+        old_blockers = blockers.found
+        old_links = blockers.links
         if (place := self.tenure.place) is not None:
             blockers.hold.poll(place, is_requested=self._queries.has_hold and not has_lock)
         if self.is_running:
-            self.blockers.clear()
+            blockers.clear()
             return
-        self.blockers.poll(wait, fences=self.fences, has_lock=has_lock)
-        for each in self.blockers.found:
-            if each not in before:
-                self.host.log(f"<4>cannot start {self.name}: {each}")
-        if links and not blockers.links:
+        blockers.poll(wait, fences=self.fences, has_lock=has_lock)
+        for blocker in blockers.found:
+            if blocker not in old_blockers:
+                self.host.log(f"<4>cannot start {self.name}: {blocker}")
+
+        # A link that returns ends the back-off, but does not show that a broken host was repaired.
+        if old_links and not blockers.links:
             self.set_eligibility(self.eligibility._replace(retry_delay_s=0.0, retry_at=0.0))
-        # A missing unit or program explains earlier failures. A link is lost for other reasons.
-        if set(before) - set(links) and not set(blockers.found) - set(blockers.links):
+        # Any other blocker, such as a missing unit or program, explains the earlier failures.
+        old_faults = set(old_blockers) - set(old_links)
+        faults = set(blockers.found) - set(blockers.links)
+        if old_faults and not faults:
             self.set_eligibility(Eligibility())
 
     def poll_commands(self) -> None:
@@ -187,16 +198,21 @@ class Agent:
             check.poll()
 
     def notify(self) -> None:
+        """Queue the notification of a stop, and advance the notify command unless a stop is due."""
         if not self.tenure.may_be_running:
             self.notifications.add(STOP, self.queue.node)
         if not self.tenure.must_stop:
             self.notifications.poll()
 
     def poll_requests(self, place: QueuePlace) -> bool:
-        """Call `SharedQueries.poll_requests`. Only this agent's own calls can show a recovery."""
+        """Return whether there may be a hold, a move request or a drain for this host.
+
+        While calls are failing, the agent does not use the result of another agent's query, because
+        only a call of its own tells `CallLog` that the node works again."""
         return self._queries.poll_requests(place, force=self._calls.is_failing)
 
     def poll_hold(self, place: QueuePlace) -> None:
+        """Take the next step of maintenance mode, if there is one."""
         try:
             self.maintenance_mode.advance(place, self.runner.other_locks)
         except CallFailed:
@@ -205,21 +221,25 @@ class Agent:
             self.host.report_status(f"cannot save the state of maintenance mode: {error}")
 
     def watch(self, wait: Wait, *, force: bool = False) -> bool:
-        """Call `Runner.watch`. No file shows a stop that hangs or the end of a target, so a running
-        set is also compared with systemd's list of units."""
+        """Update the states of the units, and return whether one of them was started or stopped.
+
+        `Runner.watch` asks systemd only if a file has changed. No file shows a stop that hangs or
+        the end of a target, so a running set is also compared with systemd's list of units."""
         if self.state is not State.STARTING and self.host.now() >= self._list_at:
             self._list_at = self.host.now() + POLL_S / 2
-            force |= self._queries.poll_units([each.name for each in self.runner.members], wait)
+            names = [unit.name for unit in self.runner.members]
+            if self._queries.poll_units(names, wait):
+                force = True
         return self.runner.watch(wait, force=force)
 
     def sleep_until(self, until: float) -> None:
         """Sleep until `until`, or until something happens. Poll only what can cause a failover."""
-        host, tenure = self.host, self.tenure
-        until = min(until, host.now() + tenure.limit_wait(POLL_S))
+        until = min(until, self.host.now() + self.tenure.limit_wait(POLL_S))
         if self._check is not None:
             until = min(until, self._check.due)
-        while (left_s := until - host.now()) > 0 and self.runner.is_unchanged:
-            if tenure.sleep(min(left_s, STEP_S)):
+        while (left_s := until - self.host.now()) > 0 and self.runner.is_unchanged:
+            is_interrupted = self.tenure.sleep(min(left_s, STEP_S))
+            if is_interrupted:
                 return
 
     def reload_if_requested(self) -> None:
@@ -234,22 +254,25 @@ class Agent:
             return
         if self.notifications.is_busy:
             self._awaited_notify = True
-        elif host.turns.take(RELOAD):
-            if not self._is_reloading:
-                self._is_reloading = True
-                host.log("reloading: re-executing the agent without interrupting the service")
-                host.etc.start(self._read_startup_files)
-            if not (host.join_threads() and self.tenure.prepare_successor()):
-                host.turns.release(RELOAD)
-                return
-            if self._check is not None:
-                self._check.close()
-            if not self._awaited_notify:
-                self.notifications.clear_failure()
-            self.runner.external.poll("")  # this ends its inspection
-            raise Interrupt(Event.RELOADED)
+            return
+        if not host.turns.take(RELOAD):
+            return
+        if not self._is_reloading:
+            self._is_reloading = True
+            host.log("reloading: re-executing the agent without interrupting the service")
+            host.etc.start(self._read_startup_files)
+        if not (host.join_threads() and self.tenure.prepare_successor()):
+            host.turns.release(RELOAD)
+            return
+        if self._check is not None:
+            self._check.close()
+        if not self._awaited_notify:
+            self.notifications.clear_failure()
+        self.runner.external.poll("")  # this ends its inspection
+        raise Interrupt(Event.RELOADED)
 
     def _read_startup_files(self) -> object:
+        """Read files that the successor needs, so that a hung file system postpones the reload."""
         return text_of(__file__), self.files.members(), self.host.settings(self.name)
 
     def find_set(self, wait: Wait) -> Verdict:
@@ -258,41 +281,32 @@ class Agent:
         if verdict.refusal is None and verdict.warning not in {"", self._set_warning}:
             self.host.log(f"<4>{verdict.warning}")
         self._set_warning = verdict.warning
-        names = [each.name for each in self.runner.members]
+        names = [unit.name for unit in self.runner.members]
         self.tenure.update_members(names)
         if (check := self._check) is not None:
             if check.settings.runs_on_standbys(names):
-                self.standby_check, self.service_check = check, None
+                self.standby_check = check
+                self.service_check = None
             else:
-                self.standby_check, self.service_check = None, check
+                self.standby_check = None
+                self.service_check = check
                 if not self.tenure.may_be_running:
                     check.reset()
         return verdict
 
     def refresh(self, wait: Wait) -> None:
         """Rediscover the set if its unit files have changed, and release its former locks."""
-        if self.host.now() >= self._refresh_at:
-            self._refresh_at = self.host.now() + POLL_S / 2
-            if self.runner.poll_changes():
-                self.warn(self.find_set(wait).refusal)
-            if self.tenure.has_lock and not self.tenure.hold:
-                with suppress(CallFailed):
-                    self._release_former_locks(wait)
-
-    def _release_former_locks(self, wait: Wait) -> None:
-        """Release the locks of stopped former members, even if an earlier process took them."""
-        queue, lease, needed = self.queue, self.tenure.lease, self.runner.other_locks
-        if self._locks_read_for != (lease, needed):
-            former = queue.locks_of(lease) - {self.name, *needed}
-            held = {each for each in former if queue.has_lock(lease, each)}
-            if awaited := former - held:  # their units may be running here for another set
-                queue.unclaim(lease, sorted(awaited))
-            self._former_locks, self._locks_read_for = held, (lease, needed)
-        if self._former_locks and (unused := self._stopper.unused_locks(self._former_locks, wait)):
-            queue.unclaim(lease, sorted(unused))
-            self._former_locks -= unused
+        if self.host.now() < self._refresh_at:
+            return
+        self._refresh_at = self.host.now() + POLL_S / 2
+        if self.runner.poll_changes():
+            self.warn(self.find_set(wait).refusal)
+        if self.tenure.has_lock and not self.tenure.hold:
+            with suppress(CallFailed):
+                self._former_locks.release_unused(self.tenure.lease, self.runner.other_locks, wait)
 
     def warn(self, refusal: Failure | None) -> None:
+        """Log a refusal that this process tolerates, unless it is unchanged."""
         if refusal is not None and str(refusal) != self._warning:
             self.host.log(f"<4>the agent's next start will be refused: {refusal}")
         self._warning = str(refusal)
@@ -326,30 +340,42 @@ class Agent:
             self.service_check.reset()  # only now, so that the report of the stop has the failure
 
     def _stop_units(self, seconds: float) -> None:
-        kill_at, stuck_at = self.host.now() + seconds, math.inf
+        """Try to stop the units until none is left. Report those that remain after STUCK_S."""
+        tenure = self.tenure
+        kill_at = self.host.now() + seconds
+        stuck_at = math.inf
         self._stopper.prepare_stop()
-        if self.tenure.must_kill:  # starting systemctl may take longer than the lease has left
+        if tenure.must_kill:  # starting systemctl may take longer than the lease has left
             self._kill()
 
         def wait() -> None:
-            if self.tenure.has_lock and not self.tenure.must_stop:  # else there may be no quorum
+            if tenure.has_lock and not tenure.must_stop:  # otherwise there may be no quorum
                 self.report()
             self.wait(kill_at)
 
-        while left := self._stopper.stop(wait):
-            again = self.host.now()
-            stuck_at = min(stuck_at, again + STUCK_S)
-            if again >= stuck_at:
-                units = " and ".join(self._describe_with_users(each, wait) for each in left)
-                self.host.report_status(queue_status := f"{Status.STUCK}{units}")
-                if not self.tenure.must_stop:
-                    self.publish_status(queue_status)
-                again += STEP_S if self.tenure.must_stop and self.tenure.is_fenced else STUCK_S
-            while self.host.now() <= again:
+        while remaining_units := self._stopper.stop(wait):
+            now = self.host.now()
+            stuck_at = min(stuck_at, now + STUCK_S)
+            retry_at = now
+            if now >= stuck_at:
+                self._report_stuck(remaining_units, wait)
+                # The watchdog resets a fenced host unless the stop completes in time.
+                faces_reset = tenure.must_stop and tenure.is_fenced
+                retry_at += STEP_S if faces_reset else STUCK_S
+            while self.host.now() <= retry_at:
                 wait()
 
+    def _report_stuck(self, units: Iterable[str], wait: Wait) -> None:
+        descriptions = [self._describe_with_users(unit, wait) for unit in units]
+        queue_status = Status.STUCK + " and ".join(descriptions)
+        self.host.report_status(queue_status)
+        if not self.tenure.must_stop:
+            self.publish_status(queue_status)
+
     def _describe_with_users(self, unit: str, wait: Wait) -> str:
-        host, users = self.host, []
+        """Return the unit's name. For a mount, add the processes that keep it busy."""
+        host = self.host
+        users: list[str] = []
         if unit.endswith(".mount"):
             with suppress(OSError):
                 users = host.proc.call(lambda: host.users_of(f"/{unescaped(unit)}"), wait)

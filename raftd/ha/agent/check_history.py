@@ -23,7 +23,10 @@ MAX_GRACE_S = 900.0
 
 
 class Record(NamedTuple):
+    """The history, which is saved as a JSON object with these fields."""
+
     default_grace_s: float = GRACE_S
+    """The grace period of the next start, unless the settings specify one."""
     missed_grace: bool = False
     """The last start on this host never passed the check."""
     series: int = 0
@@ -34,10 +37,15 @@ class Record(NamedTuple):
 
 class CheckHistory:
     def __init__(self, settings: Settings, queue: Queue, files: Files) -> None:
-        self._check, self._queue, self._files = settings.check, queue, files
+        self._check = settings.check
+        self._queue = queue
+        self._files = files
         grace_s = settings.check.grace_s if settings.check else GRACE_S
-        self._fixed_s = grace_s if settings.pins_grace or grace_s != GRACE_S else None
-        self.last = Record(**services.fields(Record()._asdict(), files.state("history")))
+        is_configured = settings.pins_grace or grace_s != GRACE_S
+        self._fixed_s = grace_s if is_configured else None
+        """The grace period in the settings, which never doubles. None if the default applies."""
+        saved_fields = services.fields(Record()._asdict(), files.state("history"))
+        self.last = Record(**saved_fields)
 
     @property
     def grace_s(self) -> float:
@@ -48,12 +56,14 @@ class CheckHistory:
         return self.last.check != json.dumps(self._check)
 
     def record_pass(self, *, is_local: bool) -> None:
+        """Restore the default grace period, because the check has passed here or on the holder."""
         missed_grace = self.last.missed_grace and not is_local
         self._save(self.last._replace(default_grace_s=GRACE_S, missed_grace=missed_grace))
 
     def record_missed_grace(self) -> str:
         """Record a start that never passed, and return a message for the journal."""
-        before_s, doubled_s = self.grace_s, min(2 * self.last.default_grace_s, MAX_GRACE_S)
+        before_s = self.grace_s
+        doubled_s = min(2 * self.last.default_grace_s, MAX_GRACE_S)
         self._save(self.last._replace(default_grace_s=doubled_s, missed_grace=True))
         return (
             f"health check did not pass within its grace of {before_s:g} s, and the next start on"
@@ -62,17 +72,25 @@ class CheckHistory:
 
     def record_failure(self, *, was_steady: bool) -> None:
         """Begin a series, or continue the latest one. Call this before `Queue.record_stop`."""
-        queue, series = self._queue, 0
-        with suppress(CallFailed):
-            if self._check is not None and not self._check.exclusive:
-                # A start that never passes leaves this key unchanged.
-                item = queue.get(f"{SERVICES}{queue.unit}")
-                move = services.decode(services.Move(), item.value if item else "")
-                is_next = not was_steady and move.node in {"", queue.node}
-                if is_next and move.reason.startswith(services.FAILED_CHECK):
-                    series = max([0, *(each.check_series for each in queue.reports().values())])
-                series = series or (item.modified if item else 1)
+        series = 0
+        if self._check is not None and not self._check.exclusive:
+            with suppress(CallFailed):
+                series = self._find_series(was_steady=was_steady)
         self._save(self.last._replace(series=series, check=json.dumps(self._check)))
+
+    def _find_series(self, *, was_steady: bool) -> int:
+        """Return the ID of the series to which a new failure belongs. Raises CallFailed."""
+        queue = self._queue
+        item = queue.get(f"{SERVICES}{queue.unit}")
+        last_move = services.decode(services.Move(), item.value if item else "")
+        # A start that never passes the check is not recorded, so the move may lack its node.
+        is_next_failure = not was_steady and last_move.node in {"", queue.node}
+        if is_next_failure and last_move.reason.startswith(services.FAILED_CHECK):
+            reports = queue.reports().values()
+            latest_series = max((report.check_series for report in reports), default=0)
+            if latest_series > 0:
+                return latest_series
+        return item.modified if item else 1
 
     def _save(self, record: Record) -> None:
         if record != self.last:

@@ -23,9 +23,14 @@ class Clearance:
     """Its methods raise Interrupt if this host must give the lock up."""
 
     def __init__(self, agent: Agent, wait: Wait) -> None:
-        self._agent, self._wait, self._name, self._host = agent, wait, agent.name, agent.host
-        self._tenure, self._queue, self._hold = agent.tenure, agent.queue, agent.maintenance_mode
-        self._runner, self._blockers = agent.runner, agent.blockers
+        self._agent = agent
+        self._wait = wait
+        self._name = agent.name
+        self._host = agent.host
+        self._tenure = agent.tenure
+        self._queue = agent.queue
+        self._runner = agent.runner
+        self._blockers = agent.blockers
         self.queue_status = ""
         """The status to publish after another set was found to have one of the locks."""
         self._foreign_lock = ""
@@ -73,7 +78,8 @@ class Clearance:
     def _confirm_disks(self) -> bool:
         """Record the set's disks, and return False if a unit would start without a recorded disk.
         A set that is partly running waits, because it must not be stopped for this."""
-        agent, runner = self._agent, self._runner
+        agent = self._agent
+        runner = self._runner
         if agent.is_running and runner.is_up:
             return True
         if disks_in(runner.members):
@@ -82,6 +88,7 @@ class Clearance:
                 agent.warn(agent.find_set(self._wait).refusal)
         try:
             if self._blockers.disks.confirm():
+                # If the set has just changed, its locks must be claimed again first.
                 return runner.other_locks == self._claimed
             reason = self._blockers.disks.vetoes[0]
         except CallFailed as error:
@@ -92,26 +99,35 @@ class Clearance:
         return False
 
     def _yield_to_last_resort(self) -> None:
-        """The ranking puts hosts with a failing check last, although they could run the set."""
+        """Yield to a standby whose only fault is a failing check that is not required. The ranking
+        puts such a host last, although it could run the set and this host cannot."""
         check = self._agent.standby_check
-        if check is not None and not check.settings.required and not self._tenure.may_be_running:
-            with suppress(CallFailed):
-                if has_standby(self._queue.candidates(), Status.UNFIT):
-                    message = f"releasing the lock: this host cannot start {self._name} now"
-                    raise Interrupt(Event.YIELDED, message)
+        if check is None or check.settings.required or self._tenure.may_be_running:
+            return
+        with suppress(CallFailed):
+            if has_standby(self._queue.candidates(), Status.UNFIT):
+                message = f"releasing the lock: this host cannot start {self._name} now"
+                raise Interrupt(Event.YIELDED, message)
 
     def _yield_to_unblocked_standby(self) -> None:
         """Fail the start if another set has a lock that a standby's set does not need. That happens
         if this host has missed a change, and would otherwise keep the whole set down."""
-        if self.queue_status and self._foreign_lock.startswith(ADDRESS):
-            with suppress(CallFailed):
-                reports, lock = self._queue.reports(), self._foreign_lock
-                for each in self._queue.candidates()[1:]:
-                    units = reports.get(each.lease, Report()).units
-                    lacks_it = units and all(lock not in lock_names(unit) for unit in units)
-                    if each.status is Status.WAITS and lacks_it:
-                        failure = f"could not start (another set has {lock})"
-                        raise Interrupt(Event.FAILED, f"{self._name} {failure}", failure)
+        lock = self._foreign_lock
+        if not self.queue_status or not lock.startswith(ADDRESS):
+            return
+        try:
+            reports = self._queue.reports()
+            standbys = self._queue.candidates()[1:]
+        except CallFailed:
+            return
+        for standby in standbys:
+            units = reports.get(standby.lease, Report()).units
+            if not units:  # the standby's set is unknown
+                continue
+            needs_lock = any(lock in lock_names(unit) for unit in units)
+            if standby.status is Status.WAITS and not needs_lock:
+                failure = f"could not start (another set has {lock})"
+                raise Interrupt(Event.FAILED, f"{self._name} {failure}", failure)
 
     def claim_locks(self) -> bool:
         """Queue for the locks of the set's other units, and return whether this host has them all.
@@ -122,25 +138,35 @@ class Clearance:
         if other_locks == self._claimed:
             return True
         self._claimed = None
+        unit_locks = [lock for lock in other_locks if not is_ip_lock(lock)]
+        ip_locks = [lock for lock in other_locks if is_ip_lock(lock)]
         with suppress(CallFailed):
-            for are_ips in (False, True):
-                locks = [each for each in other_locks if is_ip_lock(each) == are_ips]
-                for lock, ahead in self._queue.claim(self._tenure.lease, locks).items():
-                    if others := [each for each in ahead if each.lease != self._hold.lease]:
-                        self._foreign_lock = lock
-                        self._handle_lock_conflict(_blocked_by(lock, others[0]))
-                        return False
-            self._claimed = other_locks
+            if self._claim(unit_locks) and self._claim(ip_locks):
+                self._claimed = other_locks
         return other_locks == self._claimed
 
-    def _handle_lock_conflict(self, queue_status: str) -> None:
+    def _claim(self, locks: list[str]) -> bool:
+        """Queue for these locks, and return whether this host has them all. Raises CallFailed."""
+        ahead_by_lock = self._queue.claim(self._tenure.lease, locks)
+        own_hold = self._agent.maintenance_mode.lease
+        for lock, ahead in ahead_by_lock.items():
+            rivals = [candidate for candidate in ahead if candidate.lease != own_hold]
+            if rivals:
+                self._handle_lock_conflict(lock, rivals[0])
+                return False
+        return True
+
+    def _handle_lock_conflict(self, lock: str, holder: Candidate) -> None:
+        """Report that another set has a lock. Raise Interrupt unless this host may wait for it."""
+        queue_status = _blocked_by(lock, holder)
+        self._foreign_lock = lock
         self.queue_status = queue_status
         self._host.report_status(queue_status)
         if self._tenure.may_be_running:
             message = f"stopping {self._name}: it {queue_status}"
             raise Interrupt(Event.DISPLACED, message, queue_status)
         # If another set waits for this host's lock, the two could deadlock.
-        if any(each.status is Status.PART for each in self._queue.candidates()):
+        if any(candidate.status is Status.PART for candidate in self._queue.candidates()):
             raise Interrupt(Event.YIELDED, queue_status)
 
 

@@ -55,35 +55,43 @@ class Placement(NamedTuple):
     """The preferred nodes and the last holder. It is empty once the set has started."""
 
     def __str__(self) -> str:
+        """Describe the placement for the debug log."""
+        wanted = self.requested_node
         facts = {
-            "queue": [f"{each.node} [{each.state}]" for each in self.candidates],
-            "move request": [self.request.value.decode(errors="replace")] if self.request else [],
+            "queue": [f"{candidate.node} [{candidate.state}]" for candidate in self.candidates],
+            "move request": [] if wanted is None else [wanted],
             "drained": sorted(self.drained),
             "preferred or last holder": self.order,
         }
         known = [f"{name}: {', '.join(values)}" for name, values in facts.items() if values]
         return "; ".join(known) or "it has the lock, and no move or drain is requested"
 
+    @property
+    def requested_node(self) -> str | None:
+        return None if self.request is None else self.request.value.decode(errors="replace")
+
     def successor(self, lease: int, status: str, *, is_last_resort: bool) -> Successor | None:
         """Return who should take over from the holder with this lease and status, or None.
 
         A host that `is_last_resort` can start the set although its check fails, so it does not
         yield to a host that is broken."""
-        found, request = list(self.candidates), self.request
-        wanted = None if request is None else request.value.decode(errors="replace")
+        standbys = self.candidates[1:]
         if is_last_resort:
-            found[1:] = [each for each in found[1:] if each.works or each.status is Status.UNFIT]
-        chosen = services.better(found, wanted, self.drained, self.order)
+            standbys = [host for host in standbys if host.works or host.status is Status.UNFIT]
+        candidates = [*self.candidates[:1], *standbys]
+        chosen = services.better(candidates, self.requested_node, self.drained, self.order)
         if chosen is None or chosen.lease == lease:
             return None
-        if request is not None and chosen.node == wanted:
-            return Successor(wanted, services.RETURNED if request.lease else services.WAS_MOVED)
-        has_failed = any(each.lease == lease and each.has_failed for each in found)
+        if self.request is not None and chosen.node == self.requested_node:
+            is_failback = bool(self.request.lease)
+            return Successor(chosen.node, services.RETURNED if is_failback else services.WAS_MOVED)
+        has_failed = any(host.lease == lease and host.has_failed for host in candidates)
         return Successor(chosen.node, status if has_failed else services.WAS_DRAINED)
 
 
 def has_standby(queue: Sequence[Candidate], status: Status, excluded: Collection[str] = ()) -> bool:
-    return any(each.status is status and each.node not in excluded for each in queue[1:])
+    """Return whether a host behind the holder has this status, and is not an `excluded` node."""
+    return any(standby.status is status and standby.node not in excluded for standby in queue[1:])
 
 
 def is_flapping(flaps: Collection[bytes], successor: str) -> bool:

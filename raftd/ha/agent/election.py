@@ -74,6 +74,7 @@ class Election:
         self._drive(self._resume_stop)
 
     def _drive(self, begin: Callable[[], Event]) -> None:
+        """Run the state machine to its end. `begin` is the method for the state NEW."""
         agent = self._agent
         while agent.state not in {State.ENDED, State.REPLACED}:
             work = {
@@ -89,13 +90,17 @@ class Election:
                 State.STOPPING: self._stop,
                 State.ENDING: self._end,
             }[agent.state]
+            reason = ""
             try:
-                event, reason = work(), ""
+                event = work()
             except Interrupt as interrupt:
-                self._interrupt, event, reason = interrupt, interrupt.event, str(interrupt)
+                self._interrupt = interrupt
+                event = interrupt.event
+                reason = str(interrupt)
                 self._holder.close()
             except Failure as failure:
-                self._refusal, event, reason = failure, Event.REFUSED, ""
+                self._refusal = failure
+                event = Event.REFUSED
             agent.transition(event, reason)
 
     @property
@@ -107,9 +112,10 @@ class Election:
 
     def _admit(self, problem: Failure | None) -> Event:
         """Discover the set and take over from the previous process. Raises Failure to refuse."""
-        agent, tenure = self._agent, self._tenure
+        agent = self._agent
+        tenure = self._tenure
         if tenure.may_be_running:
-            tenure.become_ready()  # for the watchdog
+            tenure.become_ready()  # from here on, systemd's watchdog replaces a frozen agent
             self._resume()
         else:
             tenure.stopped()
@@ -124,6 +130,8 @@ class Election:
             refusal = agent.blockers.refusal
         if is_running and not was_holder:
             tenure.mark_unconfirmed(CONFIRM_TIMEOUT_S if refusal is None else REFUSED_KILL_S)
+        # A refusal does not stop a set in maintenance mode. A holder also continues, as long as the
+        # start guard keeps its set safe.
         is_guarded = verdict.can_continue or verdict.refusal is None
         may_continue = bool(tenure.hold) or (was_holder and is_guarded)
         if refusal is not None and not may_continue:
@@ -156,7 +164,8 @@ class Election:
 
     def _join(self) -> Event:
         """Join the queue, retrying until that succeeds. Raises Failure for invalid settings."""
-        agent, tenure = self._agent, self._tenure
+        agent = self._agent
+        tenure = self._tenure
         while not self._host.must_exit:
             tenure.renew()
             if tenure.must_stop:
@@ -171,6 +180,7 @@ class Election:
         return Event.TERMINATED
 
     def _try_to_join(self) -> bool:
+        """Request the lock once, and return whether this host has a place in the queue."""
         try:
             self._tenure.join(self._agent.queue_status)
         except Invalid as error:
@@ -194,31 +204,35 @@ class Election:
     # ---- WAITING and EVICTING
 
     def _wait(self) -> Event:
-        agent, tenure, place = self._agent, self._tenure, self._place
-        failback, recovery = Failback(agent.queue, self._host), StandbyRecovery(agent)
-        before = None
+        """Stand by until this host has the lock, must stop its set, or must leave the queue."""
+        agent = self._agent
+        tenure = self._tenure
+        place = self._place
+        failback = Failback(agent.queue, self._host)
+        recovery = StandbyRecovery(agent)
+        reported_position = None
         placed_by = self._host.now() + START_S
         while True:
             if (lost := tenure.renew()) is not None:
                 raise Interrupt(Event.LOST, f"lost its place in the queue: {lost.reason}")
             if self._host.must_exit:
                 raise Interrupt(Event.TERMINATED, "leaving the queue: the agent is stopping")
-            if not tenure.has_lock and place.waiting is not None and agent.poll_requests(place):
+            if not tenure.has_lock and place.is_behind_holder and agent.poll_requests(place):
                 agent.poll_hold(place)
             if tenure.hold:
                 return Event.HOLD_SAVED
             if tenure.has_lock:
                 return self._accept_lock()
             self._poll_set()
-            if tenure.must_stop or (tenure.may_be_running and place.waiting is not None):
+            if tenure.must_stop or (tenure.may_be_running and place.is_behind_holder):
                 self._host.report_status(f"stopping {self._name}: {self._describe_holder()}")
                 tenure.mark_unconfirmed()
                 return Event.INTRUDED
             if not tenure.may_be_running and tenure.choice.poll_improvement(tenure.margins):
                 ttl_s = tenure.choice.wanted.ttl_s
                 raise Interrupt(Event.LOST, f"rejoining the queue with a TTL of {ttl_s:g} s")
-            if place.waiting != before:
-                before = place.waiting
+            if place.waiting != reported_position:
+                reported_position = place.waiting
                 self._host.report_status(self._describe_holder())
             agent.reload_if_requested()
             self._leave_if_unplaced(placed_by)
@@ -228,7 +242,7 @@ class Election:
     def _leave_if_unplaced(self, placed_by: float) -> None:
         """Give up a resumed lease that blocks a standby. A node that cannot write renews the lease
         of a former holder, but cannot confirm its lock to the new agent process."""
-        is_unplaced = self._place.waiting is None and self._host.now() >= placed_by
+        is_unplaced = not self._place.is_behind_holder and self._host.now() >= placed_by
         if not is_unplaced or self._tenure.may_be_running:
             return
         isolation = self._holder.isolation
@@ -236,15 +250,18 @@ class Election:
             raise Interrupt(Event.LOST, "releasing the lock: this node cannot write", CANNOT_WRITE)
 
     def _accept_lock(self) -> Event:
-        if self._tenure.is_stopping:  # otherwise, the agent's own kill would count as a failure
+        """Return GRANTED, unless this process has already begun to kill the set. It completes that
+        stop first, because the holder's states would count the kill as a failure of the set."""
+        if self._tenure.is_stopping:
             self._host.report_status(f"stopping {self._name}: did not confirm the lock in time")
             return Event.INTRUDED
         return Event.GRANTED
 
     def _stand_by(self, failback: Failback) -> None:
         """Publish this host's status and report, and wait briefly for the lock."""
-        agent, place = self._agent, self._place
-        is_standby = place.waiting is not None
+        agent = self._agent
+        place = self._place
+        is_standby = place.is_behind_holder
         if is_standby:
             agent.update_blockers(agent.wait)
         agent.poll_commands()
@@ -257,7 +274,12 @@ class Election:
         self._tenure.feed()
         is_urgent = agent.standby_check is not None or agent.notifications.is_busy or not is_standby
         self._finish_handover()
-        seconds = HANDOVER_S if self._host.turns.has(MOVE) else STEP_S if is_urgent else POLL_S
+        if self._host.turns.has(MOVE):
+            seconds = HANDOVER_S
+        elif is_urgent:
+            seconds = STEP_S
+        else:
+            seconds = POLL_S
         with suppress(LeaseLost):  # `renew` reports it
             place.wait_for_lock(self._tenure.limit_wait(seconds))
         self._host.pause(0)
@@ -265,14 +287,18 @@ class Election:
     def _finish_handover(self) -> None:
         """End the MOVE turn when the next holder has started the set, or has failed to."""
         turns = self._host.turns
-        if turns.has(MOVE):
-            with suppress(CallFailed, IndexError):
-                if self._agent.queue.candidates()[0].status is not Status.WAITS:
-                    turns.release(MOVE)
+        if not turns.has(MOVE):
+            return
+        with suppress(CallFailed):
+            candidates = self._agent.queue.candidates()
+            # A holder keeps the status WAITS until its start is complete.
+            if candidates and candidates[0].status is not Status.WAITS:
+                turns.release(MOVE)
 
     def _describe_holder(self) -> str:
-        with suppress(CallFailed, IndexError):
-            return f"{self._agent.queue.candidates()[0].node} runs {self._name}"
+        with suppress(CallFailed):
+            if candidates := self._agent.queue.candidates():
+                return f"{candidates[0].node} runs {self._name}"
         return f"another host runs {self._name}"
 
     def _evict(self) -> Event:
@@ -282,7 +308,10 @@ class Election:
     # ---- HELD
 
     def _maintain(self) -> Event:
-        agent, tenure, place = self._agent, self._tenure, self._place
+        """Report the set's state, without starting or stopping it, until maintenance mode ends."""
+        agent = self._agent
+        tenure = self._tenure
+        place = self._place
         self._host.report_status(
             f"{self._name} is in maintenance mode until you run `raftctl units resume {self._name}`"
         )
@@ -307,11 +336,13 @@ class Election:
     # ---- STOPPING and ENDING
 
     def _stop(self) -> Event:
+        """Stop the set, record the reason, and only then release the lock."""
         why = self._interrupt
         self._host.report_status(str(why))
         if why.event is Event.TERMINATED:
             self._skip_unreachable_standbys()
-        self._agent.stop(self._tenure.margins.stop_time_s if why.event in URGENT else math.inf)
+        kill_after_s = self._tenure.margins.stop_time_s if why.event in URGENT else math.inf
+        self._agent.stop(kill_after_s)
         self._holder.record(why)
         if why.event in FAILURES or why.reason == Status.AILING:
             self._skip_unreachable_standbys()  # not earlier, because a failed set must stop first
@@ -324,9 +355,10 @@ class Election:
     def _skip_unreachable_standbys(self) -> None:
         if self._tenure.has_lock:
             with suppress(CallFailed):
-                self._holder.dequeue_unreachable()
+                self._holder.switchover.dequeue_unreachable()
 
     def _end(self) -> Event:
+        """Stop the set unless it is held, release the lease, and wait for the notify command."""
         tenure = self._tenure
         if self._refusal is not None and tenure.may_be_running:
             self._host.log(f"stopping {self._name}: it must not run without the lock")

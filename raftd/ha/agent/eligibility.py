@@ -17,7 +17,8 @@ from raftd.workloads.services import fields
 from raftd.workloads.status import Status
 
 MAX_RETRY_DELAY_S = 60.0
-FIRST_OFFER_DELAY_S, MAX_OFFER_DELAY_S = 10.0, 300.0
+FIRST_OFFER_DELAY_S = 10.0
+MAX_OFFER_DELAY_S = 300.0
 SHORT_RUN_S = 10.0
 """After a run shorter than this, two consecutive failures mark the host as broken, not three."""
 STABLE_RUN_S = 300.0
@@ -58,11 +59,14 @@ class Eligibility(NamedTuple):
 
     def after_run(self, run_s: float | None, min_s: float = SHORT_RUN_S) -> Eligibility:
         """After a run of at least `min_s`, let the next failure count as the first one."""
-        return self._replace(retry_delay_s=0.0, failures=0) if (run_s or 0) >= min_s else self
+        if run_s is None or run_s < min_s:
+            return self
+        return self._replace(retry_delay_s=0.0, failures=0)
 
     def after_external_fault(self, failure: str, now: float) -> Eligibility:
         """Back off after a failure that does not count against the host."""
-        failure = self.failure if self.is_broken else failure
+        if self.is_broken:  # the status keeps the failure that has marked the host as broken
+            failure = self.failure
         delay_s = min(max(1.0, self.retry_delay_s * 2), MAX_RETRY_DELAY_S)
         return self._replace(failure=failure, retry_delay_s=delay_s, retry_at=now + delay_s)
 
@@ -70,11 +74,23 @@ class Eligibility(NamedTuple):
         self, failure: str, run_s: float | None, now: float, *, is_crash_loop: bool
     ) -> Eligibility:
         """Back off, and count the failure. `run_s` is None if the set never came up."""
-        new = self.after_run(run_s, STABLE_RUN_S).after_external_fault(failure, now)
-        tolerated = 0 if is_crash_loop or run_s is None else 1 if run_s < SHORT_RUN_S else 2
-        delay_s = min(FIRST_OFFER_DELAY_S * 2 ** min(new.failures, 10), MAX_OFFER_DELAY_S)
-        new = new._replace(failure=failure, failures=new.failures + 1, offers_at=now + delay_s)
-        return new._replace(is_broken=new.failures > tolerated)
+        before = self.after_run(run_s, STABLE_RUN_S)
+        failures = before.failures + 1
+        if is_crash_loop or run_s is None:
+            tolerated_failures = 0
+        elif run_s < SHORT_RUN_S:
+            tolerated_failures = 1
+        else:
+            tolerated_failures = 2
+        doublings = min(before.failures, 10)
+        offer_delay_s = min(FIRST_OFFER_DELAY_S * 2**doublings, MAX_OFFER_DELAY_S)
+        backing_off = before.after_external_fault(failure, now)
+        return backing_off._replace(
+            failure=failure,
+            failures=failures,
+            is_broken=failures > tolerated_failures,
+            offers_at=now + offer_delay_s,
+        )
 
 
 def encode(eligibility: Eligibility) -> str:
@@ -83,5 +99,7 @@ def encode(eligibility: Eligibility) -> str:
 
 
 def decode(text: str) -> Eligibility:
+    """Parse the result of `encode`. Missing and invalid fields get their defaults."""
     defaults = json.loads(encode(Eligibility()))
-    return Eligibility(*(defaults | fields(defaults, text)).values())
+    values = defaults | fields(defaults, text)
+    return Eligibility(*(values[name] for name in _JSON_NAMES))

@@ -1,4 +1,4 @@
-"""`Failback`: failback. A preferred standby requests the set after being eligible long enough."""
+"""`Failback`: a preferred standby requests the set after it has been eligible for long enough."""
 
 from __future__ import annotations
 
@@ -21,8 +21,10 @@ class Failback:
     def __init__(self, queue: Queue, host: Host) -> None:
         self._queue = queue
         self._host = host
-        self._eligible_since = self._poll_at = host.now()
-        """`_eligible_since` restarts whenever the host is not eligible or is drained."""
+        now = host.now()
+        self._poll_at = now
+        self._eligible_since = now
+        """The last time that the host was not eligible or was drained."""
 
     def poll(self, place: QueuePlace, *, is_broken: bool) -> None:
         """Request the set if failback is due. A broken host never does, even while it offers itself
@@ -37,22 +39,29 @@ class Failback:
 
     def _request_if_due(self, place: QueuePlace, now: float) -> None:
         queue = self._queue
-        if not (preference := queue.preference()).returns:
+        preference = queue.preference()
+        if not preference.returns:
             return
-        node, drained = queue.own(place).node, queue.drained()
+        node = queue.own(place).node
+        drained = queue.drained()
         if node in drained:
             self._eligible_since = now
-        if preferences.should_return(
+        is_due = preferences.should_return(
             preference,
             queue.candidates(),
             drained,
             place.lease,
             fit_ms=(now - self._eligible_since) * 1000,
             is_rebooting=queue.get(keys.REBOOT) is not None,
-        ):
-            move_request, preferred = f"{keys.MOVES}{queue.unit}", f"{keys.PREFERENCES}{queue.unit}"
-            # An administrator may just have moved the set, which suspends failback.
-            same = Compare(preferred, value=preferences.encode(preference))
-            only_if = [Compare(move_request, absent=True), same]
-            self._host.debug("requesting failback: this host is preferred and eligible")
-            queue.write(Put(move_request, node, lease=place.lease), only_if=only_if)
+        )
+        if not is_due:
+            return
+
+        # An administrator may just have moved the set, which also suspends failback.
+        request_key = f"{keys.MOVES}{queue.unit}"
+        preference_key = f"{keys.PREFERENCES}{queue.unit}"
+        no_request = Compare(request_key, absent=True)
+        same_preference = Compare(preference_key, value=preferences.encode(preference))
+        self._host.debug("requesting failback: this host is preferred and eligible")
+        request = Put(request_key, node, lease=place.lease)
+        queue.write(request, only_if=[no_request, same_preference])

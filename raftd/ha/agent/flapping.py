@@ -31,9 +31,10 @@ def record(queue: Queue) -> None:
 def must_wait(agent: Agent, successor: str) -> bool:
     """Return whether a holder whose check fails keeps the set for now. It does so only if the check
     has recently taken the set from the successor, too. Raises CallFailed."""
-    check, queue = agent.standby_check, agent.queue
+    check = agent.standby_check
     if check is None or check.settings.exclusive:
         return False
     if not agent.runner.is_up or agent.host.now() >= agent.runner.active_at + MIN_RUN_S:
         return False
-    return is_flapping([each.value for each in queue.page(flaps_of(queue.unit)).items], successor)
+    recent_moves = agent.queue.page(flaps_of(agent.name)).items
+    return is_flapping([move.value for move in recent_moves], successor)

@@ -1,6 +1,7 @@
 """`HolderStates`: the holder's states, from CLAIMING to RESTARTING (see states.py).
 
 The method of each state returns the event that ends the state, or raises Interrupt.
+`_leave_if_necessary` lists the reasons for which a holder gives up its set.
 """
 
 from __future__ import annotations
@@ -8,9 +9,7 @@ from __future__ import annotations
 import math
 from contextlib import suppress
 
-from raftd.client.values import Compare, Delete
 from raftd.errors import CallFailed
-from raftd.ha.agent import flapping
 from raftd.ha.agent.agent import POLL_S, Agent
 from raftd.ha.agent.clearance import Clearance
 from raftd.ha.agent.decisions import has_standby
@@ -18,10 +17,10 @@ from raftd.ha.agent.holder_health import HolderHealth
 from raftd.ha.agent.isolation import CANNOT_WRITE, START_S, Isolation
 from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.agent.states import FAILURES, Event, Interrupt, State
+from raftd.ha.agent.switchover import Switchover
 from raftd.ha.local.crashes import Crashes
 from raftd.ha.local.notifications import START
 from raftd.ha.local.turns import MOVE
-from raftd.workloads.keys import place_of
 from raftd.workloads.services import AGENT_STOPPED, WATCHDOG_DAEMON_STOPPED
 from raftd.workloads.status import Status
 
@@ -36,17 +35,23 @@ class HolderStates:
 
     def __init__(self, agent: Agent) -> None:
         self._agent = agent
-        self._name, self._host, self._files = agent.name, agent.host, agent.files
-        self._tenure, self._queue, self._runner = agent.tenure, agent.queue, agent.runner
-        self._blockers, self._notifications = agent.blockers, agent.notifications
+        self._name = agent.name
+        self._host = agent.host
+        self._tenure = agent.tenure
+        self._queue = agent.queue
+        self._runner = agent.runner
+        self._blockers = agent.blockers
         self._clearance = Clearance(agent, self._tick)
+        self._health = HolderHealth(agent)
+        self._crashes = Crashes(agent.crash_limit, agent.host)
+        self.switchover = Switchover(agent, self._health, self._queue_status)
+        self.isolation = Isolation(agent)
         self._started_status = ""
         """The status to publish in the queue from STARTING on."""
         self._poll_at = 0.0
         """When `_poll` next publishes the status and checks for holds, moves and drains."""
-        self._uses_preferences = True
-        """Whether to yield to a preferred host or the last holder. That applies only until the
-        start, and not after a move request has been handled."""
+        self._start_by = math.inf
+        """The time by which the set should have left the state CLAIMING."""
         self._was_up = False
         """All units have been active at the same time, regardless of the health check."""
         self._unsteady_at = 0.0
@@ -58,25 +63,16 @@ class HolderStates:
         self._has_external_cause = False
         """A link or a replicated disk was unavailable during the start or when the set failed, so
         the failure does not count against this host."""
-        self._awaits_turn = False
-        """The set should move, but another agent of this host is moving its set."""
-        self._dequeue_at = 0.0
-        """Until then, no further standby is dequeued: one that has queued again is alive."""
-        self._health = HolderHealth(agent)
         self.is_flap = False
-        """The health check has ended this period after the set had been available."""
-        self._crashes = Crashes(agent.crash_limit, agent.host)
-        self.isolation = Isolation(agent)
-        self._start_by = math.inf
-        """The time by which the set should have left the state CLAIMING."""
+        """Set by `record` if the health check has stopped a set that had been available."""
 
     @property
     def _place(self) -> QueuePlace:
         assert self._tenure.place is not None
         return self._tenure.place
 
-    @property
     def _queue_status(self) -> str:
+        """Return the status to publish in the queue."""
         return self._started_status or self._clearance.queue_status or self._agent.queue_status
 
     # ---- CLAIMING
@@ -84,12 +80,14 @@ class HolderStates:
     def claim(self) -> Event:
         """Wait until this host is eligible and has all locks. Arm the fence and open the guard."""
         agent = self._agent
-        self._uses_preferences = not self._tenure.may_be_running
+        self.switchover.uses_preferences = not self._tenure.may_be_running
         self._start_by = self._host.now() + START_S
         self._poll()
         self._clearance.obtain()
         self._record_holder()
-        if not self._tenure.arm() and agent.fences and not agent.is_running:
+        is_fenced = self._tenure.arm()
+        # A set that is already running continues without the fence, and is reported as unfenced.
+        if agent.fences and not is_fenced and not agent.is_running:
             failure = "could not start (the fence cannot be armed)"
             raise Interrupt(Event.FAILED, f"{self._name} {failure}", failure)
         self._tenure.open_guard()
@@ -100,9 +98,9 @@ class HolderStates:
 
         Addresses have no data, so their clients need not wait for this write: `record_start`
         identifies their last holder."""
-        agent, give_up_at = self._agent, self._host.now() + RECORD_S
-        self._uses_preferences = False
-        is_needed = not agent.is_running and not self._tenure.margins.only_addresses
+        give_up_at = self._host.now() + RECORD_S
+        self.switchover.uses_preferences = False
+        is_needed = not self._agent.is_running and not self._tenure.margins.only_addresses
         while is_needed and self._host.now() < give_up_at:
             with suppress(CallFailed):
                 self._queue.record_holder(self._place)
@@ -113,40 +111,46 @@ class HolderStates:
     # ---- STARTING, RUNNING and RESTARTING
 
     def start(self) -> Event:
+        """Start the set, and wait until all units are up and the health check has passed."""
         agent = self._agent
         agent.set_offered(is_offered=True)
         self._crashes = Crashes(agent.crash_limit, agent.host)
         self._started_status = agent.queue_status
         if not Status.of(self._started_status).is_running:
             self._host.report_status(f"starting {self._name}")
-            if (check := agent.standby_check) is not None and agent.is_last_resort:
-                check.end_grace()
+            if agent.standby_check is not None and agent.is_last_resort:
+                agent.standby_check.end_grace()
                 self._started_status = Status.AILING
         self._has_external_cause = bool(self._blockers.check_links())
         self._health.start_set(self._tick)
         while not (self._monitor() and self._was_up):
             self._pause()
-        self._up_since, self._has_external_cause = self._host.now(), False
+        self._up_since = self._host.now()
+        self._has_external_cause = False
         agent.set_eligibility(agent.eligibility._replace(is_broken=False))
         self._blockers.clear()
         return Event.UP
 
     def run(self) -> Event:
-        since, self._poll_at = self._unsteady_at, 0.0
-        while self._unsteady_at == since:
+        """Supervise the running set until `_monitor` sees a unit restart."""
+        steady_since = self._unsteady_at
+        self._poll_at = 0.0
+        while self._unsteady_at == steady_since:
             self._host.report_status(f"running here since {self._runner.root.since}")
             if not self._is_recorded:
                 with suppress(CallFailed):
                     self._queue.record_start(self._place)
                     self._is_recorded = True
+            # After a failed check, `_monitor` must ask systemd about the set without a delay.
             if not self._health.pending_failure:
                 self._poll()
-                self._pause(is_idle=not self._awaits_turn)
+                self._pause(is_idle=not self.switchover.awaits_turn)
                 self._blockers.check_files(self._tick)
             self._monitor()
         return Event.DOWN
 
     def restart(self) -> Event:
+        """Wait until the set has been steady for STEADY_S."""
         while not (self._monitor() and self._host.now() >= self._unsteady_at + STEADY_S):
             self._pause()
         return Event.UP
@@ -155,29 +159,32 @@ class HolderStates:
         """Poll the units and the health check, and queue the notification of a start. Return
         whether the units are steady and the check has passed. Raises Interrupt after a failure."""
         runner = self._runner
-        is_new = self._agent.watch(self._tick, force=bool(self._health.pending_failure))
-        units = [each.name for each in runner.members if not runner.is_job(each)]
+        has_changed = self._agent.watch(self._tick, force=bool(self._health.pending_failure))
+        units = [unit.name for unit in runner.members if not runner.is_job(unit)]
         self._crashes.poll(units, runner.invocations)
         if (failure := runner.failure(was_up=self._was_up)) is not None:
-            self._has_external_cause |= self._blockers.has_external_fault()
+            if self._blockers.has_external_fault():
+                self._has_external_cause = True
             if not self._was_up and (cause := runner.find_failed_dependency(self._tick)):
                 failure = f"could not start ({cause})"
             raise Interrupt(Event.FAILED, f"{self._name} {failure}", failure)
         if not self._was_up and runner.is_up:
             self._was_up = True
             self._notify_start()
-        serves = self._health.poll(is_new=is_new) and not runner.is_changing
-        if is_new or not serves:
+        is_check_satisfied = self._health.poll(has_changed=has_changed)
+        is_serving = is_check_satisfied and not runner.is_changing
+        if has_changed or not is_serving:
             self._unsteady_at = self._host.now()
-        return serves
+        return is_serving
 
     def _notify_start(self) -> None:
         if not self._queue.node:
             with suppress(CallFailed):
-                self._queue.own(self._place)
-        self._notifications.add(START, self._queue.node)
+                self._queue.own(self._place)  # this sets `Queue.node`
+        self._agent.notifications.add(START, self._queue.node)
 
     def _pause(self, *, is_idle: bool = False) -> None:
+        """Wait briefly, or until the next poll if `is_idle`. Then follow changes of the set."""
         if is_idle:
             self._tenure.feed()
             self._agent.sleep_until(self._poll_at)
@@ -191,35 +198,15 @@ class HolderStates:
         """End the journal query of the crash detector, after an interrupt."""
         self._crashes.close()
 
-    def dequeue_unreachable(self) -> bool:
-        """Before the lock is released, remove the standbys whose nodes do not respond from the
-        queue, and return whether there were any. The lock would otherwise be unused until their
-        leases expire.
-
-        A node that responds removes its own dead standbys. Raises CallFailed."""
-        queue, tenure = self._queue, self._tenure
-        if tenure.must_stop or self._host.now() < self._dequeue_at:
-            return False
-        found = queue.candidates()
-        dead = [each for each in found[1:] if each.status.may_be_dequeued]
-        for is_patient in (False, True):
-            if dead and not tenure.must_stop:
-                reachable = queue.reachable_nodes(is_patient=is_patient)
-                dead = [each for each in dead if each.node not in reachable]
-        if not dead or tenure.must_stop or found[0].lease != tenure.lease:
-            return False
-        holds = Compare(place_of(self._name, tenure.lease), ">", created=0)
-        queue.write(*(Delete(place_of(self._name, each.lease)) for each in dead), only_if=[holds])
-        self._dequeue_at = self._host.now() + 5 * POLL_S
-        return True
-
     # ---- after STOPPING
 
     def record(self, why: Interrupt) -> None:
         """Update this host's eligibility after the set has stopped, and record why it stopped."""
-        old, now = self._agent.eligibility, self._host.now()
+        old = self._agent.eligibility
+        now = self._host.now()
         run_s = None if self._up_since is None else now - self._up_since
-        self.is_flap |= why.event is Event.HUNG and run_s is not None
+        has_hung_after_start = why.event is Event.HUNG and run_s is not None
+        self.is_flap = has_hung_after_start or self.switchover.is_flap
         if why.event is Event.HUNG:
             self._agent.history.record_failure(was_steady=self._health.was_steady)
         if why.event not in FAILURES:
@@ -239,6 +226,8 @@ class HolderStates:
             self._record_stop(AGENT_STOPPED if is_shut_down else why.reason)
 
     def _record_stop(self, reason: str) -> None:
+        """Store the reason for the move, unless the set never came up here. If this node cannot
+        write, release the lock through another member."""
         if self._up_since is None:
             self.isolation.release("")
             return
@@ -250,6 +239,7 @@ class HolderStates:
     # ---- in all states with the lock
 
     def _tick(self) -> None:
+        """Pause briefly, and poll. Every wait of the holder calls this, so it may be nested."""
         self._check_lease()
         self._tenure.pause()
         if self._agent.state is State.RUNNING and (check := self._agent.service_check):
@@ -257,6 +247,7 @@ class HolderStates:
         self._poll()
 
     def _check_lease(self) -> None:
+        """Advance the deadline. Raise Interrupt if the agent must exit, or the lock is lost."""
         if self._host.must_exit:
             raise Interrupt(Event.TERMINATED, f"stopping {self._name}", AGENT_STOPPED)
         if (lost := self._tenure.renew()) is not None:
@@ -269,47 +260,77 @@ class HolderStates:
         """Publish this host's status, and follow reloads, holds, moves and drains.
 
         Raises Interrupt if this host must give the set up, reload, or enter maintenance mode."""
-        agent, place = self._agent, self._place
+        agent = self._agent
+        place = self._place
         self._check_lease()
         agent.reload_if_requested()
         agent.poll_commands()
         if agent.state is State.RUNNING:
             self._started_status = Status.AILING if self._health.is_ailing else Status.RUNS
-        queue_status = self._queue_status
-        has_turn = self._awaits_turn and self._host.turns.take(MOVE)
-        if queue_status == place.state and self._host.now() < self._poll_at and not has_turn:
+        queue_status = self._queue_status()
+        has_turn = self.switchover.awaits_turn and self._host.turns.take(MOVE)
+        is_due = queue_status != place.state or self._host.now() >= self._poll_at
+        if not (is_due or has_turn):
             return
-        self._poll_at, self._awaits_turn = self._host.now() + POLL_S, False
+        self._poll_at = self._host.now() + POLL_S
+        self.switchover.awaits_turn = False
         agent.publish_status(queue_status)
+        self._leave_if_necessary(place, queue_status)
+        self._host.turns.release(MOVE)
+
+    def _leave_if_necessary(self, place: QueuePlace, queue_status: str) -> None:
+        """Raise Interrupt for the first reason to stop running the set as its holder.
+
+        The first reason is that the agent must exit or has lost the lock. It is checked again
+        between the other reasons, because each call to the node takes time. In addition, `_monitor`
+        detects failed units and health checks, and `Clearance` detects lock conflicts."""
+        agent = self._agent
         if agent.state is not State.CLAIMING:  # that state usually ends immediately
             self._check_lease()
-            self._poll_fence()
+            # The watchdog daemon is stopping, so the set would lose its fence.
+            self._leave_if_fence_ends()
             agent.report(self._failure or self._health.pending_failure)
         self._check_lease()
         is_healthy = agent.state is State.RUNNING and place.status is Status.RUNS
+
+        # This host does not serve the set, and its node cannot write. The remaining reasons depend
+        # on the node's copy of the store, which is then outdated.
         if not self._why_not_serving:
             self.isolation.reset()
-        if self._why_not_serving and self.isolation.is_isolated():
+        elif self.isolation.is_isolated():
             self._leave_in_isolation()
-        elif not is_healthy or self._failure or agent.poll_requests(place):
-            self._handle_requests(queue_status, is_healthy=is_healthy)
-        self._host.turns.release(MOVE)
+            return
 
-    def _handle_requests(self, queue_status: str, *, is_healthy: bool) -> None:
+        # A healthy set needs no further calls unless there is a hold, a move request or a drain.
+        if is_healthy and not self._failure and not agent.poll_requests(place):
+            return
+
+        # An administrator has requested maintenance mode, which also prevents the moves below.
         self._check_lease()
-        self._agent.poll_hold(self._place)
+        agent.poll_hold(self._place)
         if self._tenure.hold:
             raise Interrupt(Event.HOLD_SAVED)
+
         self._check_lease()
         with suppress(CallFailed):
-            self._yield_if_outranked(queue_status, is_paced=is_healthy)
+            # Another host ranks higher, for example after a move request or a drain.
+            self.switchover.yield_if_outranked(self._place, queue_status, is_healthy=is_healthy)
+            # The set is still active, but is in a crash loop or has lost its disk or a program.
             self._leave_if_failing()
+
+    def _leave_if_fence_ends(self) -> None:
+        """Arm the fence if that has become possible, and leave if the watchdog daemon stops."""
+        is_fenced = self._tenure.arm()
+        if is_fenced and self._agent.files.watchdog_daemon_is_stopping():
+            message = f"stopping {self._name}: the watchdog daemon is stopping"
+            raise Interrupt(Event.YIELDED, message, WATCHDOG_DAEMON_STOPPED)
 
     @property
     def _failure(self) -> str:
         """A description of a failure that leaves the set active in systemd, or an empty string."""
-        is_running = self._agent.state is State.RUNNING
-        return self._crashes.failure or (self._blockers.failure if is_running else "")
+        if crash_loop := self._crashes.failure:
+            return crash_loop
+        return self._blockers.failure if self._agent.state is State.RUNNING else ""
 
     @property
     def _failure_event(self) -> Event:
@@ -318,13 +339,15 @@ class HolderStates:
     def _leave_if_failing(self) -> None:
         """Fail over if the set is failing and a standby is eligible. Without such a standby, a
         failing set is better than none, so it stays."""
-        if failure := self._failure:
-            queue = self._queue.candidates()
-            event = self._failure_event
-            excluded = self._queue.drained() if event is Event.CRASHED else ()
-            if has_standby(queue, Status.WAITS, excluded):
-                raise Interrupt(event, f"{self._name} {failure}", failure)
-            self._host.debug(f"keeping the set without an eligible standby: {failure}", "failure")
+        failure = self._failure
+        if not failure:
+            return
+        candidates = self._queue.candidates()
+        event = self._failure_event
+        excluded_nodes = self._queue.drained() if event is Event.CRASHED else ()
+        if has_standby(candidates, Status.WAITS, excluded_nodes):
+            raise Interrupt(event, f"{self._name} {failure}", failure)
+        self._host.debug(f"keeping the set without an eligible standby: {failure}", "failure")
 
     @property
     def _why_not_serving(self) -> str:
@@ -333,10 +356,13 @@ class HolderStates:
         if agent.state is State.CLAIMING:
             is_late = self._host.now() >= self._start_by
             return CANNOT_WRITE if is_late and not agent.is_running else ""
-        return self._failure or (Status.AILING if self._health.is_ailing else "")
+        if failure := self._failure:
+            return failure
+        return Status.AILING if self._health.is_ailing else ""
 
     def _leave_in_isolation(self) -> None:
-        """Fail over if a standby confirms that it can take over. The local state is no evidence."""
+        """Fail over if a standby confirms that it can take over. The standbys' statuses in the
+        local node's store may be outdated, so they are not used."""
         self._check_lease()
         standby = self.isolation.poll_standby(allow_drained=not self._crashes.failure)
         reason = self._why_not_serving  # the check may have passed during the call
@@ -348,40 +374,3 @@ class HolderStates:
             raise Interrupt(self._failure_event, f"{self._name} {reason}", reason)
         message = f"releasing the lock: this host leaves {self._name} to a standby"
         raise Interrupt(Event.YIELDED, message, reason)
-
-    def _poll_fence(self) -> None:
-        if self._tenure.arm() and self._files.watchdog_daemon_is_stopping():
-            status = f"stopping {self._name}: the watchdog daemon is stopping"
-            raise Interrupt(Event.YIELDED, status, WATCHDOG_DAEMON_STOPPED)
-
-    def _yield_if_outranked(self, queue_status: str, *, is_paced: bool) -> None:
-        """Raise Interrupt if another host should take over now. Raises CallFailed."""
-        agent, place = self._agent, self._place
-        found = self._queue.placement(place, uses_preferences=self._uses_preferences)
-        successor = found.successor(place.lease, place.state, is_last_resort=agent.is_last_resort)
-        best = successor.node if successor else "this host"
-        self._host.debug(f"{best} ranks first ({found})", "rank")
-        if successor is None:
-            if found.request is not None:  # the request is fulfilled, or cannot be fulfilled
-                self._uses_preferences = False
-                agent.set_offered(is_offered=True)
-                agent.publish_status(self._queue_status)
-                self._queue.delete_request(found.request)
-            return
-        is_by_check = found.request is None and successor.reason == Status.AILING
-        if is_by_check and self._queue.node not in self._queue.drained():
-            self._health.stop_if_hung()
-            if flapping.must_wait(agent, successor.node):
-                self._host.debug("keeping the set for now: it is flapping", "decision")
-                return
-            self.is_flap = agent.is_running
-        if is_paced and not self._host.turns.take(MOVE):
-            self._host.debug("keeping the set until another set has left this host", "decision")
-            self._awaits_turn = True
-            return
-        if agent.state is State.RUNNING and not is_by_check and self.dequeue_unreachable():
-            return  # the next poll ranks the remaining hosts
-        if not self._tenure.may_be_running and Status.of(queue_status) is not Status.WAITS:
-            self._tenure.pause()  # an agent of 0.1 may choose otherwise, and pass it back
-        message = f"releasing the lock: this host leaves {self._name} to {successor.node}"
-        raise Interrupt(Event.YIELDED, message, successor.reason)

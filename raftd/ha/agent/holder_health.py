@@ -9,6 +9,7 @@ from __future__ import annotations
 from raftd.ha.agent.agent import Agent
 from raftd.ha.agent.states import Event, Interrupt
 from raftd.ha.base.wait import Wait
+from raftd.ha.local.check import Check
 from raftd.workloads.services import FAILED_CHECK
 
 STEADY_S = 60.0
@@ -23,6 +24,7 @@ class HolderHealth:
         self._is_tolerated = False
         """The set continues after the failure of `Agent.service_check`, which is not required."""
         self.was_steady = False
+        """The check has passed at least STEADY_S after a start."""
 
     @property
     def is_ailing(self) -> bool:
@@ -44,28 +46,28 @@ class HolderHealth:
 
     def start_set(self, wait: Wait) -> None:
         """Start the set, and discard the results of the check that belong to an earlier run."""
-        agent, runner, check = self._agent, self._agent.runner, self._agent.service_check
-        was_running = agent.is_running
+        runner = self._agent.runner
+        check = self._agent.service_check
+        was_running = self._agent.is_running
         if check is not None:
+            # The units may have restarted while no agent process was watching them.
             was_restarted = check.has_passed and runner.active_at > check.state.probed_at
             if not was_running or (runner.is_up and was_restarted):
                 check.reset()
         runner.start(wait)
         if check is not None and not was_running:
-            check.reset(agent.host.now())
+            check.reset(self._agent.host.now())
 
-    def poll(self, *, is_new: bool) -> bool:
+    def poll(self, *, has_changed: bool) -> bool:
         """Run the check of a service, and return whether it lets the set count as running.
 
-        `is_new` means that a unit has restarted. Raises Interrupt if a required check fails."""
-        runner, check, self._is_tolerated = (self._agent.runner, self._agent.service_check, False)
+        `has_changed` means that a unit was started or stopped since the last call. Raises Interrupt
+        if a required check fails."""
+        self._is_tolerated = False
+        check = self._agent.service_check
         if check is None:
             return True
-        if not check.state.began_at:
-            if not any(each.state_with_job for each in runner.needed):
-                check.reset(runner.active_at)
-        elif check.has_passed and (is_new or runner.is_changing):
-            check.reset(self._agent.host.now())
+        self._begin_grace_if_due(check, has_changed=has_changed)
         if check.settings.required:
             self.stop_if_hung()
         self._is_tolerated = bool(check.failure)
@@ -73,12 +75,28 @@ class HolderHealth:
         check.poll()
         if check.has_passed:
             self._agent.history.record_pass(is_local=True)
-            self.was_steady |= check.state.passed_at >= check.state.began_at + STEADY_S
+            if check.state.passed_at >= check.state.began_at + STEADY_S:
+                self.was_steady = True
         return check.has_passed or self._is_tolerated
+
+    def _begin_grace_if_due(self, check: Check, *, has_changed: bool) -> None:
+        """Begin a grace period if the check has not run yet, or if the set is restarting."""
+        runner = self._agent.runner
+        if not check.state.began_at:
+            has_pending_job = any(unit.state_with_job for unit in runner.needed)
+            if not has_pending_job:
+                check.reset(runner.active_at)
+        elif check.has_passed and (has_changed or runner.is_changing):
+            # Without a pass since the last start, a restart does not extend the grace period.
+            check.reset(self._agent.host.now())
 
     def stop_if_hung(self) -> None:
         """Raise Interrupt if the check of a service has failed."""
-        if self.failure:
-            if (check := self._agent.service_check) and not check.has_passed:
-                self._agent.host.log(f"<4>{self._agent.history.record_missed_grace()}")
-            raise Interrupt(Event.HUNG, f"{self._agent.name} {self.failure}", self.failure)
+        if not self.failure:
+            return
+        agent = self._agent
+        check = agent.service_check
+        if check is not None and not check.has_passed:
+            message = agent.history.record_missed_grace()
+            agent.host.log(f"<4>{message}")
+        raise Interrupt(Event.HUNG, f"{agent.name} {self.failure}", self.failure)

@@ -6,9 +6,10 @@ waits, and its errors leave the last results in place.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Any
+from enum import Enum, auto
+from typing import NamedTuple
 
 from raftd.errors import CallFailed
 from raftd.ha.agent.queue import Queue
@@ -19,106 +20,196 @@ from raftd.ha.systemd.unit import ADDRESS, unescaped
 from raftd.workloads import agents, keys
 from raftd.workloads.agents import Report
 
-HOLDER_S, STANDBY_S, CONFIRM_S = 30.0, 20.0, 4.0
-"""The time between two rounds. The last value applies while the recent rounds disagree."""
+HOLDER_S = 30.0
+"""The time between two rounds on the holder."""
+STANDBY_S = 20.0
+"""The time between two rounds on a standby."""
+CONFIRM_S = 4.0
+"""The time between two rounds while there are too few recent rounds, or while they disagree."""
 ROUNDS = 3
 """A fact appears or disappears after this many consecutive rounds."""
-_ACTIVE = {agents.RUNNING, agents.RESTARTING, agents.HOLDING}
 
-Facts = set[tuple[str, str]]
-"""Each fact is the name of a field of `Report`, and one of its values. The name "silent"
-is for an address that does not respond, but has no control. It is not published."""
+
+class Role(Enum):
+    HOLDER = auto()
+    STANDBY = auto()
+    OTHER = auto()
+    """The set is starting or stopping on this host, so nothing is inspected."""
+
+    @staticmethod
+    def of(phase: str) -> Role:
+        if phase in {agents.RUNNING, agents.RESTARTING, agents.HOLDING}:
+            return Role.HOLDER
+        return Role.STANDBY if phase == agents.WAITING else Role.OTHER
+
+
+class Kind(Enum):
+    """What the value of a `Fact` is."""
+
+    LOCAL_DATA = auto()
+    """A directory of the holder with data that would not move with the set."""
+    CONTROL = auto()
+    """A floating address and its *control*, which is the holder's permanent address in the same
+    network. The value has the form of an entry in `Report.controls`."""
+    PORT = auto()
+    """A TCP port on which the holder listens at a floating address."""
+    UNREACHABLE = auto()
+    """A floating address that does not respond, although its control does."""
+    SILENT = auto()
+    """A floating address that does not respond, without evidence from a control. This is not
+    published, but makes the next round read the holder's controls."""
+
+
+class Fact(NamedTuple):
+    kind: Kind
+    value: str
+
+
+Facts = set[Fact]
 
 
 class Inspection:
+    """Call `poll` regularly, and `add_to` for the results."""
+
     def __init__(self, queue: Queue, host: Host) -> None:
         self._queue = queue
         self._host = host
-        self._role = (False, False)
-        """Whether this host is running the set, and whether it is a standby."""
+        self._role = Role.OTHER
         self._reset()
 
-    def _reset(self, holder: int = 0) -> None:
-        self._holder = holder
+    def _reset(self, holder_lease: int = 0) -> None:
+        self._holder_lease = holder_lease
         """The lease of the holder whose controls the recent rounds have used, or 0."""
         self._task: Task[Facts] | None = None
+        """The round that is in progress."""
         self._due = 0.0
         self._recent: list[Facts] = []
+        """The results of the last ROUNDS rounds, with the newest first."""
         self._known: Facts = set()
-        self._fields: dict[str, Any] = {}
-        """The known facts as fields of the report."""
+        """The facts that count as confirmed."""
 
-    def poll(self, phase: str, runner: Runner) -> dict[str, Any]:
-        """Start a round if one is due, and return the results as fields of the report."""
-        host, is_holder = self._host, phase in _ACTIVE
-        if (role := (is_holder, phase == agents.WAITING)) != self._role:
+    def poll(self, phase: str, runner: Runner) -> None:
+        """Collect the result of a finished round, and start the next round if it is due."""
+        host = self._host
+        role = Role.of(phase)
+        if role is not self._role:
             self._role = role
             self._reset()
-            self._due = 0.0 if is_holder else host.now() + CONFIRM_S  # let a move finish first
-        if self._task is not None and self._task.is_done:
-            task, self._task = self._task, None
+            if role is not Role.HOLDER:
+                self._due = host.now() + CONFIRM_S  # let a move finish first
+
+        task = self._task
+        if task is not None and task.is_done:
+            self._task = None
             if task.error is None:
-                self._record(task.result(), is_holder=is_holder)
+                self._record(task.result())
             else:
                 host.debug(f"cannot inspect the set: {task.error!r}", "inspection")
-        if any(role) and not self._task and host.now() >= self._due and not host.inspection.is_busy:
-            with suppress(CallFailed):
-                work = self._as_holder(runner) if is_holder else self._as_standby(runner)
-                self._task = None if work is None else host.inspection.start(work)
-            self._due = host.now() + (HOLDER_S if is_holder else STANDBY_S)
-        return self._fields
 
-    def _record(self, facts: Facts, *, is_holder: bool) -> None:
-        is_early = len(self._recent) < ROUNDS - 1
-        self._recent = recent = [facts, *self._recent][:ROUNDS]
-        always, ever = facts.intersection(*recent), facts.union(*recent)
-        if not is_early:
-            self._known = always | (self._known & ever)
-        elif is_holder:  # a move or a reload must not clear the finding for long
+        if role is Role.OTHER or self._task is not None:
+            return
+        if host.now() >= self._due and not host.inspection.is_busy:
+            self._start_round(runner)
+
+    def add_to(self, report: Report) -> Report:
+        """Return the report with the known facts in its fields."""
+        unreachable = self._values(Kind.UNREACHABLE)
+        return report._replace(
+            local_data=self._values(Kind.LOCAL_DATA),
+            controls=self._values(Kind.CONTROL),
+            ports=self._values(Kind.PORT),
+            unreachable=unreachable,
+            probed_lease=self._holder_lease if unreachable else 0,
+        )
+
+    def _values(self, kind: Kind) -> tuple[str, ...]:
+        return tuple(sorted(fact.value for fact in self._known if fact.kind is kind))
+
+    def _start_round(self, runner: Runner) -> None:
+        is_holder = self._role is Role.HOLDER
+        with suppress(CallFailed):
+            work = self._holder_work(runner) if is_holder else self._standby_work(runner)
+            if work is not None:
+                self._task = self._host.inspection.start(work)
+        interval_s = HOLDER_S if is_holder else STANDBY_S
+        self._due = self._host.now() + interval_s
+
+    def _record(self, facts: Facts) -> None:
+        """Add the result of a round, and update the known facts."""
+        self._recent = [facts, *self._recent][:ROUNDS]
+        seen_in_every_round = set.intersection(*self._recent)
+        seen_in_any_round = set.union(*self._recent)
+        has_enough_rounds = len(self._recent) == ROUNDS
+        if has_enough_rounds:
+            # A single round can be wrong, so a fact appears or disappears only when all agree.
+            seen_in_no_round = self._known - seen_in_any_round
+            self._known = (self._known | seen_in_every_round) - seen_in_no_round
+        elif self._role is Role.HOLDER:
+            # A move or a reload discards the known facts, and must not clear the finding for long.
             self._known = facts
-        if is_early or always != ever:
+        if not has_enough_rounds or seen_in_every_round != seen_in_any_round:
             self._due = self._host.now() + CONFIRM_S
-        self._fields = {
-            field: tuple(sorted(value for name, value in self._known if name == field))
-            for field in {name for name, _ in self._known} - {"silent"}
-        }
-        if "unreachable" in self._fields:
-            self._fields["probed_lease"] = self._holder
 
-    def _as_holder(self, runner: Runner) -> Callable[[], Facts]:
-        host, units = self._host, [*runner.units, *runner.comparable]
-        names = [_address(n) for n, unit in runner.units.items() if _address(n) and unit.is_active]
-        services = [m for m in runner.members if not (_address(m.name) or runner.is_job(m))]
-        pids = [host.processes(m.group) + host.escaped(m.name, m.group) for m in services]
+    def _holder_work(self, runner: Runner) -> Callable[[], Facts]:
+        """Return the thread's work for a round that finds local data, controls and ports."""
+        host = self._host
+        units = [*runner.units, *runner.comparable]
+        active_units = [name for name, unit in runner.units.items() if unit.is_active]
+        addresses = _addresses_of(active_units)
+        pids_by_unit = []
+        for unit in runner.members:
+            if not _address(unit.name) and not runner.is_job(unit):
+                pids = host.processes(unit.group) + host.escaped(unit.name, unit.group)
+                pids_by_unit.append(pids)
 
         def work() -> Facts:
-            paths = host.local_data(pids, units) if any(pids) else []
-            own, ports = host.controls(names) if names else ({}, [])
+            facts: Facts = set()
+            if any(pids_by_unit):
+                paths = host.local_data(pids_by_unit, units)
+                facts.update(Fact(Kind.LOCAL_DATA, path) for path in paths)
+            if addresses:
+                controls, ports = host.controls(addresses)
+                for ip, control in controls.items():
+                    facts.add(Fact(Kind.CONTROL, f"{ip} {control}"))
+                facts.update(Fact(Kind.PORT, str(port)) for port in ports)
+            return facts
+
+        return work
+
+    def _standby_work(self, runner: Runner) -> Callable[[], Facts] | None:
+        """Return the thread's work for a round that probes the addresses, or None if there is
+        nothing to do. Raises CallFailed."""
+        addresses = _addresses_of(runner.units)
+        if not addresses and not self._known:
+            return None
+        # While all addresses respond, no controls are needed, so the node is not queried.
+        report = self._read_holder_report() if any(self._recent) else Report()
+
+        def work() -> Facts:
+            ports = [int(port) for port in report.ports]
+            failed_probes = self._host.probe(addresses, report.control_of, ports)
             return {
-                *(("local_data", each) for each in paths),
-                *(("controls", f"{ip} {each}") for ip, each in own.items()),
-                *(("ports", str(each)) for each in ports),
+                Fact(Kind.UNREACHABLE if is_certain else Kind.SILENT, ip)
+                for ip, is_certain in failed_probes.items()
             }
 
         return work
 
-    def _as_standby(self, runner: Runner) -> Callable[[], Facts] | None:
-        names, report = [*filter(None, map(_address, runner.units))], Report()
-        if not (names or self._known):
-            return None
-        if any(self._recent):  # while all addresses respond, the node is not queried
-            lease = next((each.lease for each in self._queue.candidates()), 0)
-            item = self._queue.get(keys.report_of(self._queue.unit, lease))
-            report = agents.decode(item.value if item else "")
-            if lease != self._holder:
-                self._reset(lease)
+    def _read_holder_report(self) -> Report:
+        """Return the holder's report, and discard the results that apply to another holder."""
+        candidates = self._queue.candidates()
+        lease = candidates[0].lease if candidates else 0
+        item = self._queue.get(keys.report_of(self._queue.unit, lease))
+        report = agents.decode(item.value if item else "")
+        if lease != self._holder_lease:
+            self._reset(lease)
+        return report
 
-        def work() -> Facts:
-            found = self._host.probe(names, report.control_of, [*map(int, report.ports)])
-            return {("unreachable" if is_sure else "silent", ip) for ip, is_sure in found.items()}
 
-        return work
+def _addresses_of(units: Iterable[str]) -> list[str]:
+    return [_address(unit) for unit in units if _address(unit)]
 
 
 def _address(unit: str) -> str:
+    """Return the address that a unit maintains, or an empty string for any other unit."""
     return unescaped(unit.removeprefix(ADDRESS)) if unit.startswith(ADDRESS) else ""

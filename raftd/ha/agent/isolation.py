@@ -35,12 +35,14 @@ class Isolation:
 
     def is_isolated(self) -> bool:
         """Return whether the local node fails to write, or to read the current state."""
-        if not self._queue.has_failed_write:
-            with suppress(CallFailed):
-                self._queue.candidates(stale=False)
-                self.reset()
-                return False
-        return True
+        if self._queue.has_failed_write:
+            return True
+        try:
+            self._queue.candidates(stale=False)
+        except CallFailed:
+            return True
+        self.reset()
+        return False
 
     def poll_standby(self, *, allow_drained: bool = True) -> str | None:
         """Ask the other members once. Return a standby if there are enough confirmations."""
@@ -57,7 +59,8 @@ class Isolation:
         return standby if self._confirmations >= CONFIRMATIONS else None
 
     def _retry_write(self) -> None:
-        """Find out whether writes work again. Not every write that has failed is repeated."""
+        """Make an empty write to find out whether writes work again. Not every failed write is
+        repeated, so `has_failed_write` could otherwise stay set permanently."""
         if self._queue.has_failed_write and not self._tenure.must_stop:
             with suppress(CallFailed):
                 self._queue.write()

@@ -28,8 +28,10 @@ class LeaseChoice:
         self._settings = settings
         self._queue = queue
         self._host = host
-        self.wanted = self._fallback = settings.margins
+        self.wanted = settings.margins
+        self._fallback = settings.margins
         self._level_at = 0.0
+        """When the node is next asked whether direct leases are available."""
 
     def update_members(self, units: Collection[str]) -> None:
         self.wanted = self._settings.margins_for(units)
@@ -49,8 +51,11 @@ class LeaseChoice:
 
     def poll_improvement(self, margins: Margins) -> bool:
         """Return whether a standby whose lease has these times should queue again."""
-        if margins == self.wanted or not self.accepts(margins):
-            return margins != self.wanted
+        if margins == self.wanted:
+            return False
+        if not self.accepts(margins):
+            return True
+        # The lease has the fallback, which is the best choice until leases can be direct.
         if self._host.now() >= self._level_at:
             self._level_at = self._host.now() + LEVEL_S
             with suppress(CallFailed):

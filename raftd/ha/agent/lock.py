@@ -43,6 +43,12 @@ class QueuePlace(AsyncLock):
         return self.id
 
     @property
+    def is_behind_holder(self) -> bool:
+        """Whether the node has reported that other hosts are ahead in the queue. This is False for
+        the holder, and also while the node does not know the position yet."""
+        return self.waiting is not None
+
+    @property
     def is_direct(self) -> bool:
         return self._state.direct
 

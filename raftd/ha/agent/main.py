@@ -43,21 +43,26 @@ def main(unit: str) -> int:
 
 def run_agent(name: str, node: str | None, socket: str | None, *, only_stops: bool = False) -> None:
     """Run the agent until it stops. Raises Failure if it refuses its set or its settings."""
-    queue, host, files = Queue(name, node, socket, SignallingNetwork()), Host(), Files(name)
+    queue = Queue(name, node, socket, SignallingNetwork())
+    host = Host()
+    files = Files(name)
     queue.locate_with(lambda: node_search.locate(node, host.programs))
     # Without any valid settings, a holder continues with the times and the fence of its lease.
-    saved_lease, problem = files.load_lease(), None
+    saved_lease = files.load_lease()
     chosen = settings.Settings()
     if saved_lease is not None:
         chosen = settings.Settings(saved_lease.margins, pins_ttl=True)
+    problem = None
     try:
         chosen = valid_settings.choose(queue, files, host.log)
         node_search.check_choice(node, socket)
     except Failure as failure:  # raised later, because the set may be running here
         problem = failure
     agent = Agent(chosen, queue, host, files)
-    agent.set_eligibility(eligibility.decode(os.environ.pop(_ELIGIBILITY, "")))
-    agent.tenure.inherit_token(int(os.environ.pop(_TOKEN, "0")))
+    inherited_eligibility = os.environ.pop(_ELIGIBILITY, "")
+    agent.set_eligibility(eligibility.decode(inherited_eligibility))
+    inherited_token = os.environ.pop(_TOKEN, "0")
+    agent.tenure.inherit_token(int(inherited_token))
     if (warning := lock_memory()) and _WARNED not in os.environ:
         os.environ[_WARNED] = "1"
         host.log(f"<5>{warning}")

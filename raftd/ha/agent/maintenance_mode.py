@@ -21,7 +21,7 @@ from collections.abc import Sequence
 
 from raftd.client.values import Compare, Delete, Item, Put
 from raftd.ha.agent.lock import QueuePlace
-from raftd.ha.agent.queue import Queue
+from raftd.ha.agent.queue import Queue, is_queued
 from raftd.ha.agent.tenure import Tenure
 from raftd.workloads import services
 from raftd.workloads.keys import HOLDS, place_of
@@ -47,54 +47,67 @@ class MaintenanceMode:
 
     def advance(self, place: QueuePlace, locks: Sequence[str]) -> None:
         """Take the next step. `locks` are the set's other locks. Raises CallFailed, OSError."""
-        queue, tenure = self._queue, self._tenure
-        item = queue.get(self._key)
-        if tenure.hold:
-            has_changed = (item, locks) != self._confirmed
-        else:
-            has_changed = item is not None and self._concerns(place, item)
-        if not has_changed:
+        queue = self._queue
+        tenure = self._tenure
+        if not self._may_have_work(place, locks):
             return
         item = queue.get(self._key, stale=False)
         hold = services.decode(Hold(), item.value if item else "")
         is_own = hold.node == queue.own(place).node
         self.lease = hold.lease if is_own else 0
-        if tenure.hold not in {None, self.lease}:  # it was ended by force
+        was_ended_by_force = tenure.hold is not None and tenure.hold != self.lease
+        if was_ended_by_force:
             tenure.abandon_hold()
             tenure.renew()
+        # In a valid record, the key belongs to the lease that its value identifies.
         if item is None or item.lease != hold.lease:
             return
         if hold.step == ASKED:
             if tenure.has_lock and self._take(item, hold):
                 self.advance(place, locks)
-        elif is_own and hold.step == RESUMING:
+            return
+        if not is_own:
+            return
+        if hold.step == RESUMING:
             self._resume(place, locks)
-        elif is_own:
+        else:
             self._establish(place, locks, item, hold)
 
-    def _concerns(self, place: QueuePlace, item: Item) -> bool:
+    def _may_have_work(self, place: QueuePlace, locks: Sequence[str]) -> bool:
+        """Return whether a step may be due, judging by a local read that needs no quorum."""
+        item = self._queue.get(self._key)
+        if self._tenure.hold:
+            return (item, locks) != self._confirmed
+        if item is None:
+            return False
         node = services.decode(Hold(), item.value).node
         return self._tenure.has_lock or node == self._queue.own(place).node
 
     def _take(self, item: Item, hold: Hold) -> bool:
+        """Give a request a lasting lease with a key in the queue. Return False if the request is
+        for another host instead, in which case it is deleted."""
         queue = self._queue
-        if hold.lease != self.lease:  # the set has moved meanwhile
+        if hold.lease != self.lease:  # the set has moved since the request was made
             queue.write(Delete(item.key), only_if=_unchanged(item))
             return False
-        # A key in a queue is listed under the node that granted its lease.
+        # This host must grant the lease, because a key in a queue is listed under the node that
+        # granted its lease.
         if item not in self._granted:
             self._granted = {item: queue.grant(TTL_S)}
         lease = self._granted[item]
-        key = Put(place_of(queue.unit, lease), Status.HELD_SILENT, lease=lease)
-        if not self._step(item, hold._replace(step=TAKEN, lease=lease), key):
-            now = queue.get(self._key, stale=False)  # an earlier attempt may have arrived
-            if now is None or now.lease != lease:
+        queue_key = Put(place_of(queue.unit, lease), Status.HELD_SILENT, lease=lease)
+        if not self._step(item, hold._replace(step=TAKEN, lease=lease), queue_key):
+            # The request has changed, but an earlier attempt of this host may be the cause.
+            current = queue.get(self._key, stale=False)
+            if current is None or current.lease != lease:
                 queue.revoke(lease)
         return True
 
     def _establish(self, place: QueuePlace, locks: Sequence[str], item: Item, hold: Hold) -> None:
+        """Put the hold next in line for all locks of the set, and then save it on this host."""
         self._queue.claim(hold.lease, locks)
-        if not self._move_up_behind(place.lease, hold.lease, locks) and not self._tenure.hold:
+        is_next = self._move_up_behind(place.lease, hold.lease, locks)
+        if not is_next and not self._tenure.hold:
             self._queue.revoke(hold.lease)  # another host acquired a lock before the hold
             return
         self._tenure.save_hold(hold.lease)
@@ -104,13 +117,16 @@ class MaintenanceMode:
         self._confirmed = (item, locks)
 
     def _resume(self, place: QueuePlace, locks: Sequence[str]) -> None:
-        queue, tenure = self._queue, self._tenure
+        """End the hold, and pass its locks to the agent's own lease if that is possible."""
+        queue = self._queue
+        tenure = self._tenure
         queue.claim(place.lease, locks)
         if self._move_up_behind(self.lease, place.lease, locks):
             place.confirm()
             tenure.inherit()
             tenure.renew()  # the disk may have been slow, and addresses have a deadline again
-        elif tenure.may_be_running:  # stop first
+        elif tenure.may_be_running:
+            # The hold's lease must keep the locks until the set has stopped.
             tenure.abandon_hold()
             return
         else:
@@ -123,16 +139,26 @@ class MaintenanceMode:
         Return True if `successor` now has each lock, or is next in line for it."""
         is_next = True
         for unit in (self._queue.unit, *locks):
-            leases = [each.lease for each in self._queue.candidates(unit, stale=False)]
-            if successor not in leases or leases[0] not in {holder, successor}:
+            if not self._move_up_in_queue(unit, holder, successor):
                 is_next = False
-            elif between := leases[1 : leases.index(successor)]:
-                still_wait = [Compare(place_of(unit, holder), ">", created=0)]
-                deletes = [Delete(place_of(unit, each)) for each in between]
-                is_next &= self._queue.write(*deletes, only_if=still_wait)
         return is_next
 
+    def _move_up_in_queue(self, unit: str, holder: int, successor: int) -> bool:
+        """Delete the keys between the two leases in one queue. Return whether `successor` then has
+        the lock or is next in line."""
+        leases = [candidate.lease for candidate in self._queue.candidates(unit, stale=False)]
+        if successor not in leases or leases[0] not in {holder, successor}:
+            return False
+        leases_between = leases[1 : leases.index(successor)]
+        if not leases_between:
+            return True
+        # If the holder's key has disappeared meanwhile, the first of these keys has the lock, and
+        # its host may be running the set. Deleting that key would cause split-brain.
+        deletes = [Delete(place_of(unit, lease)) for lease in leases_between]
+        return self._queue.write(*deletes, only_if=[is_queued(unit, holder)])
+
     def _step(self, item: Item, hold: Hold, *more: Put) -> bool:
+        """Replace the record `item` with `hold`. Return False if the record has changed."""
         put = Put(item.key, services.encode(hold), lease=hold.lease)
         return self._queue.write(put, *more, only_if=_unchanged(item))
 

@@ -34,6 +34,7 @@ def locate(node: str | None, background: Background) -> str:
 
 
 def _trusted_roots() -> list[str]:
+    """Return the directories to search. The user's own counts only if the user owns its parent."""
     own = discovery.user_directory()
     with suppress(OSError):
         if os.lstat(own.removesuffix("/raftd")).st_uid == os.geteuid():

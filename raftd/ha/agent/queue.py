@@ -59,11 +59,18 @@ class _QuickCall(Call[T]):
 
 
 class _RollCall(_QuickCall[T]):
+    """A call that gives slow members more time to show that they are reachable."""
+
     wait_s = 0.5
 
 
 class _PeerCall(Call[T]):
     """A call that other members carry out. Its success does not show that this node can write."""
+
+
+def is_queued(unit: str, lease: int) -> Compare:
+    """Return the condition that the lease has a key in the queue for the unit's lock."""
+    return Compare(place_of(unit, lease), ">", created=0)
 
 
 class Queue:
@@ -83,11 +90,13 @@ class Queue:
         self.observe_calls(lambda *_: None)
 
     def observe_calls(self, record: Callable[[str, bool, CallFailed | None], None]) -> None:
+        """Pass `record` each call's name, whether the call needs a quorum, and its error."""
         self._record_call = record
 
     def limit_calls(self, timeout_s: Callable[[], float], meanwhile: Meanwhile | None) -> None:
         """Get each call's timeout from `timeout_s`, and run `meanwhile` during a slow call."""
-        self._timeout_s, self._meanwhile = timeout_s, meanwhile
+        self._timeout_s = timeout_s
+        self._meanwhile = meanwhile
 
     def locate_with(self, locate: Callable[[], str]) -> None:
         self._pool.locate = locate
@@ -100,7 +109,8 @@ class Queue:
     def join(self, state: str, lease: int | None, margins: Margins) -> QueuePlace:
         """Join the queue with a new lease, or resume `lease` if this host already has one."""
         is_default = margins._replace(only_addresses=False) == Margins()
-        return self._join(state, lease, None if is_default else margins.ttl_s, margins.term_s)
+        ttl_s = None if is_default else margins.ttl_s
+        return self._join(state, lease, ttl_s, margins.term_s)
 
     def join_direct(self, state: str, margins: Margins) -> QueuePlace | None:
         """Like `join` with a new lease, but return None if sessions are not direct yet."""
@@ -120,7 +130,8 @@ class Queue:
 
     def try_session(self, ttl_s: float, reserve_s: float, timeout_s: float) -> None:
         """Open and close a session. Raises Invalid if the node rejects its times."""
-        run(run(QueuePlace.open(self._pool, reserve_s, timeout_s, ttl=ttl_s)).aclose())
+        session = run(QueuePlace.open(self._pool, reserve_s, timeout_s, ttl=ttl_s))
+        session.release()
 
     def _join(
         self, state: str, lease: int | None, ttl_s: float | None, reserve_s: float
@@ -133,7 +144,8 @@ class Queue:
 
     def extend(self, place: QueuePlace) -> None:
         """Renew a direct lease with the grace period, so that it outlasts a short absence."""
-        place.extend_deadline(self._do(calls.keep_alive(place.lease, grace=True)).until)
+        renewal = self._do(calls.keep_alive(place.lease, grace=True))
+        place.extend_deadline(renewal.until)
 
     def candidates(self, unit: str | None = None, *, stale: bool = True) -> list[Candidate]:
         """Return the holder of a unit's lock, followed by the hosts that wait for it."""
@@ -156,27 +168,36 @@ class Queue:
 
     def reports(self) -> dict[int | None, agents.Report]:
         """Return the reports of the unit's agents by their leases."""
-        return {e.lease: agents.decode(e.value) for e in self.page(f"{AGENTS}{self.unit}/").items}
+        items = self.page(f"{AGENTS}{self.unit}/").items
+        return {item.lease: agents.decode(item.value) for item in items}
 
     def member_hosts(self) -> dict[str, str]:
         """Return a map from each member's host name or IP address to the member's name."""
 
         def read(reply: Parameters) -> dict[str, str]:
-            urls = {each["address"]: each["name"] for each in reply["status"]["members"]}
-            hosts = {url.partition("tcp://")[2].rpartition(":")[0]: urls[url] for url in urls}
-            return {host.strip("[]"): name for host, name in hosts.items() if host}
+            names_by_host = {}
+            for member in reply["status"]["members"]:
+                _, _, host_and_port = member["address"].partition("tcp://")
+                host, _, _ = host_and_port.rpartition(":")
+                if host:
+                    names_by_host[host.strip("[]")] = member["name"]
+            return names_by_host
 
         return self._do(_QuickCall(f"{NODE}.GetStatus", {}, read))
 
     def reachable_nodes(self, *, is_patient: bool) -> set[str]:
-        call = (_RollCall if is_patient else _QuickCall)(f"{NODE}.GetStatus", {}, dict)
-        return {each["name"] for each in self._do(call)["status"]["members"] if each["reachable"]}
+        """Return the members that respond to this node. `is_patient` gives them more time."""
+        call_type = _RollCall if is_patient else _QuickCall
+        reply = self._do(call_type(f"{NODE}.GetStatus", {}, dict))
+        return {member["name"] for member in reply["status"]["members"] if member["reachable"]}
 
     def cluster_id(self) -> str:
-        return str(self._do(_QuickCall(f"{NODE}.GetStatus", {}, dict))["status"]["cluster_id"])
+        reply = self._do(_QuickCall(f"{NODE}.GetStatus", {}, dict))
+        return str(reply["status"]["cluster_id"])
 
     def write(self, *operations: Put | Delete, only_if: Sequence[Compare] = ()) -> bool:
-        self.has_failed_write = True
+        """Run a transaction, and return whether its conditions were true."""
+        self.has_failed_write = True  # this remains if the call raises
         outcome = self._do(calls.txn(Txn(only_if, operations)))
         self.has_failed_write = False
         return outcome.succeeded
@@ -190,17 +211,22 @@ class Queue:
     def find_standby(self, lease: int, *, allow_drained: bool) -> str | None:
         """Return another member that confirms that it can take the set over, or None."""
         parameters = {"unit": self.unit, "lease": lease, "allow_drained": allow_drained}
-        node: str | None = self._do(_PeerCall(f"{LEASES}.FindStandby", parameters, dict))["node"]
+        reply = self._do(_PeerCall(f"{LEASES}.FindStandby", parameters, dict))
+        node: str | None = reply["node"]
         return node
 
     def hand_over(self, lease: int, reason: str) -> str:
         """Revoke the lease through another member, and return the `result` of that call."""
         parameters = {"unit": self.unit, "lease": lease, "reason": reason}
-        return str(self._do(_PeerCall(f"{LEASES}.HandOver", parameters, dict))["result"])
+        reply = self._do(_PeerCall(f"{LEASES}.HandOver", parameters, dict))
+        return str(reply["result"])
 
     def _do(self, call: Call[T]) -> T:
-        key = a2b_base64(call.parameters.get("key") or call.parameters.get("prefix") or "")
-        name = f"{call.method.rpartition('.')[2]} {key.decode(errors='replace')}".strip()
+        """Make a call, and record its result under a name such as "Get raftd/moves/app.service"."""
+        _, _, method = call.method.rpartition(".")
+        encoded_key = call.parameters.get("key") or call.parameters.get("prefix") or ""
+        key = a2b_base64(encoded_key).decode(errors="replace")
+        name = f"{method} {key}".strip()
         is_local = call.parameters.get("stale") or isinstance(call, _QuickCall | _PeerCall)
         request = self._pool.do(call, self._timeout_s(), self._meanwhile)
         return self._run(name, request, needs_quorum=not is_local)
@@ -215,24 +241,28 @@ class Queue:
         return result
 
     def _not_queued(self, message: str) -> NoQuorum:
-        self._record_call("Locks", False, error := NoQuorum(message))
+        """Record and return the error for an own key that the local node does not have yet."""
+        error = NoQuorum(message)
+        self._record_call("Locks", False, error)
         return error
 
     # ---- the lock of the elected unit
 
     def own(self, place: QueuePlace) -> Candidate:
-        for each in self.candidates():
-            if each.lease == place.lease:
-                self.node = each.node
-                return each
+        """Return this host's entry in the queue, and remember the name of its node."""
+        for candidate in self.candidates():
+            if candidate.lease == place.lease:
+                self.node = candidate.node
+                return candidate
         raise self._not_queued("this host is not in the queue yet")
 
     def publish_status(self, place: QueuePlace, state: str) -> None:
         """Publish this host's status. An unchanged status is not written, so it keeps its time."""
         if place.is_state_in_doubt or self.own(place).state != state:
             place.is_state_in_doubt = True
-            key = place_of(self.unit, place.lease)
-            self.write(Put(key, state, lease=place.lease), only_if=[Compare(key, ">", created=0)])
+            # The write must not put this host back into the queue if its key has been deleted.
+            status = Put(place_of(self.unit, place.lease), state, lease=place.lease)
+            self.write(status, only_if=[is_queued(self.unit, place.lease)])
             place.is_state_in_doubt = False
         place.set_state(state)
 
@@ -246,31 +276,36 @@ class Queue:
 
     def order(self) -> tuple[str, ...]:
         """Return the nodes that take precedence for a set that has not started."""
-        holder, service = self.get(f"{HOLDERS}{self.unit}"), self.get(f"{SERVICES}{self.unit}")
-        return preferences.order(self.preference(), preferences.last_holder(holder, service))
+        holder_record = self.get(f"{HOLDERS}{self.unit}")
+        move_record = self.get(f"{SERVICES}{self.unit}")
+        preference = self.preference()
+        return preferences.order(preference, preferences.last_holder(holder_record, move_record))
 
     def placement(self, place: QueuePlace, *, uses_preferences: bool) -> Placement:
         """Read what could move the set. If nothing could, the candidates are omitted."""
-        request = self.get(f"{MOVES}{self.unit}")  # first: its node was queued when it was written
+        # The requested node was in the queue when the request was written. Reading the request
+        # first ensures that the candidates are at least as recent.
+        request = self.get(f"{MOVES}{self.unit}")
         order = self.order() if uses_preferences else ()
         drained = self.drained()
         is_working = place.status in {Status.WAITS, Status.RUNS}
         may_move = request is not None or drained or order or not is_working
-        return Placement(self.candidates() if may_move else (), request, drained, order)
+        candidates = self.candidates() if may_move else ()
+        return Placement(candidates, request, drained, order)
 
     # ---- the locks of the other units in the set
 
     def claim(self, lease: int, units: Sequence[str]) -> dict[str, list[Candidate]]:
         """Queue for the locks of all `units`, and return the entries ahead in each queue. One
         transaction writes all keys, so two sets have the same order in all these queues."""
-        for _ in range(2):
+        for _ in range(2):  # the second round reads the keys that the first one has written
             ahead = {}
             for unit in units:
-                found = self.candidates(unit)
-                leases = [each.lease for each in found]
+                candidates = self.candidates(unit)
+                leases = [candidate.lease for candidate in candidates]
                 if lease not in leases:
                     break
-                ahead[unit] = found[: leases.index(lease)]
+                ahead[unit] = candidates[: leases.index(lease)]
             if len(ahead) == len(units):
                 return ahead
             state = f"{Status.PART}{self.unit}"
@@ -279,16 +314,22 @@ class Queue:
 
     def locks_of(self, lease: int) -> set[str]:
         """Return the locks that the lease has or waits for."""
-        pages = [self.page(UNITS)]
-        while pages[-1].more:
-            pages.append(self._do(calls.keys(UNITS, after=pages[-1].items[-1].key, stale=True)))
-        own = [item.key for page in pages for item in page.items if item.lease == lease]
-        return {key.removeprefix(UNITS).rpartition("/")[0] for key in own}
+        page = self.page(UNITS)
+        items = list(page.items)
+        while page.more:
+            page = self._do(calls.keys(UNITS, after=page.items[-1].key, stale=True))
+            items += page.items
+        locks = set()
+        for item in items:
+            if item.lease == lease:
+                lock, _, _ = item.key.removeprefix(UNITS).rpartition("/")
+                locks.add(lock)
+        return locks
 
     def has_lock(self, lease: int, unit: str) -> bool:
         """Return whether the lease has a unit's lock, or follows this set's hold in its queue."""
-        ahead = takewhile(lambda each: each.lease != lease, self.candidates(unit))
-        return all(each.state == f"{Status.PART}{self.unit}" for each in ahead)
+        ahead = takewhile(lambda candidate: candidate.lease != lease, self.candidates(unit))
+        return all(candidate.state == f"{Status.PART}{self.unit}" for candidate in ahead)
 
     def unclaim(self, lease: int, units: Sequence[str]) -> None:
         self.write(*(Delete(place_of(unit, lease)) for unit in units))
@@ -296,18 +337,22 @@ class Queue:
     # ---- why the unit has moved
 
     def record_holder(self, place: QueuePlace) -> None:
-        holds = Compare(place_of(self.unit, place.lease), ">", created=0)
-        self.write(Put(f"{HOLDERS}{self.unit}", self.own(place).node), only_if=[holds])
+        """Record this host as the last holder, unless it has lost the lock meanwhile."""
+        last_holder = Put(f"{HOLDERS}{self.unit}", self.own(place).node)
+        self.write(last_holder, only_if=[is_queued(self.unit, place.lease)])
 
     def record_start(self, place: QueuePlace) -> None:
-        node, item = self.own(place).node, self.get(f"{SERVICES}{self.unit}")
+        """Complete the record of the last move with this host as its destination."""
+        node = self.own(place).node
+        item = self.get(f"{SERVICES}{self.unit}")
         last = services.decode(Move(reason=services.FIRST_START), item.value if item else "")
-        if last.node and last.node != node:
-            self._record(place, Move(node, last.node, services.UNRECORDED))
-        elif not last.node:
+        if not last.node:
             self._record(place, last._replace(node=node))
+        elif last.node != node:  # the previous holder has not recorded its stop
+            self._record(place, Move(node, last.node, services.UNRECORDED))
 
     def record_stop(self, place: QueuePlace, reason: str) -> None:
+        """Begin the record of a move away from this host. The next holder completes it."""
         self._record(place, Move("", self.own(place).node, reason))
 
     def drop_record(self) -> None:
@@ -321,6 +366,6 @@ class Queue:
 
     def _record(self, place: QueuePlace, move: Move) -> None:
         """Write the record, unless the lease is gone: the next holder may have written its own."""
-        holds = Compare(place_of(self.unit, place.lease), ">", created=0)
-        value = services.encode(move._replace(time_ms=int(time.time() * 1000)))
-        self.write(Put(f"{SERVICES}{self.unit}", value), only_if=[holds])
+        now_ms = int(time.time() * 1000)
+        last_move = Put(f"{SERVICES}{self.unit}", services.encode(move._replace(time_ms=now_ms)))
+        self.write(last_move, only_if=[is_queued(self.unit, place.lease)])

@@ -72,10 +72,14 @@ class Reporting:
         """Why the settings file differs from the settings in use, or an empty string."""
         self._review = PeriodicTask(host.etc, REVIEW_S, _Review())
         self._inspection = Inspection(queue, host)
-        self._units_review: tuple[list[str], tuple[str, ...], str] | None = None
-        """The names of the set's units, and the settings in effect and the warning for them."""
-        self._published: tuple[int, Report] | None = None
-        """The lease and the report of the last successful write."""
+        self._reviewed_units: list[str] | None = None
+        """The set's units when `_in_effect` and `_check_warning` were last determined."""
+        self._in_effect: tuple[str, ...] = ()
+        self._check_warning = ""
+        self._published: Report | None = None
+        """The report in the store, or None if it is unknown."""
+        self._published_lease = 0
+        """The lease under which `_published` was written."""
         self._retry_at = 0.0
 
     def publish(
@@ -86,118 +90,155 @@ class Reporting:
         check: Check | None,
         known: Report,
     ) -> None:
-        """Complete the `known` fields. `check` is None unless a health check runs on this host."""
-        place, now = self._tenure.place, self._host.now()
+        """Complete the `known` fields, and write the report if it has changed. `check` is None
+        unless a health check runs on this host."""
+        place = self._tenure.place
+        now = self._host.now()
         if place is None or state not in _PHASES or now < self._retry_at:
             return
-        warning = (
-            self._io_warning() or self._file_check.poll(now, self._compare_file) or known.settings
-        )
-        ips = [ip_of(name) for name, unit in runner.units.items() if unit.is_active]
+        phase = _PHASES[state]
         is_running = state is State.RUNNING
+        # The report has room for only one warning about the configuration.
+        warning = self._io_warning()
+        if not warning:
+            warning = self._file_check.poll(now, self._compare_file) or known.settings
+        if not warning and is_running:
+            warning = self._set_warning(runner)
         runner.external.poll(runner.root.since if is_running else "")
+        check_settings = self._settings.check
+        mounts = sorted(name for name in runner.units if name.endswith(".mount"))
         report = known._replace(
-            phase=_PHASES[state],
+            phase=phase,
             units=tuple(runner.comparable),
             obstacles=blockers.in_files if is_running else blockers.found,
-            settings=warning or (self._set_warning(runner) if is_running else ""),
-            conflicts=tuple((ip, mac) for ip in ips if ip for mac in self._files.conflicts(ip)),
+            settings=warning,
+            conflicts=self._conflicts(runner),
             fence=self._fence(state, blockers),
             reset_ms=self._reset_ms,
-            exclusive=bool(self._settings.check and self._settings.check.exclusive),
+            exclusive=check_settings is not None and check_settings.exclusive,
             boot=self._boot,
             version=__version__,
             check_digest=self._check_digest,
             unprotected=runner.external.problems,
             kills_slices=True,
             disks=tuple(disks_in(runner.members)),
-            mounts=tuple(sorted(name for name in runner.units if name.endswith(".mount"))),
+            mounts=tuple(mounts),
             checks_disks=True,
             foreign_disks=tuple(sorted(blockers.foreign_disks)),
-            **self._inspection.poll(_PHASES[state], runner),
         )
+        self._inspection.poll(phase, runner)
+        report = self._inspection.add_to(report)
         report = self._with_review(report, runner)
         if check is not None:
             report = self._with_check(report, check)
-        if (place.lease, report) == self._published:
-            return
-        key = keys.report_of(self._queue.unit, place.lease)
+        if place.lease != self._published_lease or report != self._published:
+            self._write(report, place.lease)
+
+    def _write(self, report: Report, lease: int) -> None:
+        key = keys.report_of(self._queue.unit, lease)
         try:
-            self._queue.write(Put(key, agents.encode(report), lease=place.lease))
+            self._queue.write(Put(key, agents.encode(report), lease=lease))
         except CallFailed:
-            self._published, self._retry_at = None, self._host.now() + POLL_S
-        else:
-            self._published = (place.lease, report)
-            if self._reset_ms and not self._host.etc.hangs():
-                self._host.etc.start(self._files.clear_reset)
+            self._published = None
+            self._retry_at = self._host.now() + POLL_S
+            return
+        self._published = report
+        self._published_lease = lease
+        # The cluster has been told about the watchdog's reset, so its record is no longer needed.
+        if self._reset_ms and not self._host.etc.hangs():
+            self._host.etc.start(self._files.clear_reset)
+
+    def _conflicts(self, runner: Runner) -> tuple[tuple[str, str], ...]:
+        """Return each active address that another device uses, with that device's MAC address."""
+        conflicts = []
+        for name, unit in runner.units.items():
+            if unit.is_active and (ip := ip_of(name)):
+                conflicts += [(ip, mac) for mac in self._files.conflicts(ip)]
+        return tuple(conflicts)
 
     def _with_check(self, report: Report, check: Check) -> Report:
-        if not (failure := check.failure if self._tenure.may_be_running else check.obstacle):
+        """Return the report with the state of the health check."""
+        # Where the set does not run, a failed probe is reported even during the grace period.
+        failure = check.failure if self._tenure.may_be_running else check.obstacle
+        if not failure:
             result = agents.CHECK_PASSES if check.has_passed else agents.CHECK_PENDING
             return report._replace(check=result)
-        if self._published and self._published[1].check_failure:
-            age_ms = self._published[1].last_pass_ms
+        if self._published is not None and self._published.check_failure:
+            # A growing age would change the report, and cause a write, at every poll.
+            age_ms = self._published.last_pass_ms
+        elif check.has_passed:
+            age_ms = round((self._host.now() - check.state.passed_at) * 1000)
         else:
-            age_ms = round((self._host.now() - check.state.passed_at) * 1000) * check.has_passed
+            age_ms = 0
         return report._replace(check=agents.CHECK_FAILS, check_failure=failure, last_pass_ms=age_ms)
 
     def _with_review(self, report: Report, runner: Runner) -> Report:
-        names, check = [each.name for each in runner.members], self._settings.check
-        if self._units_review is None or self._units_review[0] != names:
-            skipped = check and settings_review.skipped_standbys(
-                check, self._queue.unit, runner.units
-            )
-            self._units_review = (
-                names,
-                settings_review.in_effect(self._settings, names),
-                skipped or "",
-            )
-        _, in_effect, warning = self._units_review
-        work = partial(self._review_files, [*runner.units.values()])
+        """Return the report with the settings in effect, and the warnings about them."""
+        self._review_units(runner)
+        work = partial(self._review_files, list(runner.units.values()))
         review = self._review.poll(self._host.now(), work)
-        dropped = [
-            f"{ip} has left the set, and disappears at the next failover: restore it with"
-            f" `raftctl units set --address`, or run `systemctl stop {quote(each.name)}`"
-            for each in runner.former
-            if (ip := ip_of(each.name))
-        ]
-        warnings = tuple(filter(None, (warning, *review.warnings, *dropped)))
-        warnings += tuple(runner.storage.warnings)
+        possible_warnings = [self._check_warning, *review.warnings]
+        warnings = [warning for warning in possible_warnings if warning]
+        for unit in runner.former:
+            ip = ip_of(unit.name)
+            if ip:
+                warnings.append(
+                    f"{ip} has left the set, and disappears at the next failover: restore it with"
+                    f" `raftctl units set --address`, or run `systemctl stop {quote(unit.name)}`"
+                )
+        warnings += runner.storage.warnings
         return report._replace(
-            in_effect=in_effect, warnings=warnings, unused_files=review.unused_files
+            in_effect=self._in_effect, warnings=tuple(warnings), unused_files=review.unused_files
         )
 
+    def _review_units(self, runner: Runner) -> None:
+        """Update the results that depend on the set's units, if those have changed."""
+        names = [unit.name for unit in runner.members]
+        if names == self._reviewed_units:
+            return
+        if (check := self._settings.check) is not None:
+            unit = self._queue.unit
+            self._check_warning = settings_review.skipped_standbys(check, unit, runner.units)
+        self._in_effect = settings_review.in_effect(self._settings, names)
+        self._reviewed_units = names
+
     def _review_files(self, units: list[Unit]) -> _Review:
-        name, check = self._queue.unit, self._settings.check
+        """Compare the settings with this host's other files. This runs in a background thread."""
+        name = self._queue.unit
+        check = self._settings.check
         elected = {name, *self._files.registered()}
-        match = settings_review.false_match(check, elected, self._queue.node) if check else ""
+        false_match = settings_review.false_match(check, elected, self._queue.node) if check else ""
         unused_files = settings_review.unused_files(elected)
         if unused_files:  # Their agents may be enabled but stopped, as during `units remove`.
             unused_files = settings_review.unused_files(elected | self._files.elected())
-        return _Review(
-            (settings_review.ignored_file(name), match, settings_review.deleted_file(units)),
-            unused_files,
-        )
+        ignored_file = settings_review.ignored_file(name)
+        deleted_file = settings_review.deleted_file(units)
+        return _Review((ignored_file, false_match, deleted_file), unused_files)
 
     def _io_warning(self) -> str:
-        for what, each in (("its settings", self._host.etc), ("its programs", self._host.programs)):
-            if each.hangs(HUNG_S):
+        threads = {"its settings": self._host.etc, "its programs": self._host.programs}
+        for what, thread in threads.items():
+            if thread.hangs(HUNG_S):
                 return f"the state of {what} is unknown, because a file system does not respond"
         return ""
 
     def _compare_file(self) -> str:
+        """Return why the settings file differs from the settings in use, or an empty string."""
         name = self._queue.unit
         try:
-            if (found := self._host.settings(name)) == self._settings:
-                return ""
+            file_settings = self._host.settings(name)
         except Failure as failure:
             return str(failure)
+        if file_settings == self._settings:
+            return ""
         remedy = f"systemctl reload {quote(agent_of(name))}"
-        if not os.path.lexists(path := path_of(name)) and found == Settings():
+        path = path_of(name)
+        if not os.path.lexists(path) and file_settings == Settings():
             return f"{path} was deleted: restore it, or switch to the defaults with `{remedy}`"
         return f"{path} has changed, and is not in use until `{remedy}`"
 
     def _fence(self, state: State, blockers: StartBlockers) -> str:
+        """Return `Report.fence`. A host that is not running the set need only be able to fence."""
         if self._tenure.is_fenced:
             return agents.FENCE_ON
         if not self._settings.margins.fences:
@@ -208,6 +249,7 @@ class Reporting:
         return agents.UNFENCED if is_serving else agents.FENCE_ON
 
     def _set_warning(self, runner: Runner) -> str:
+        """Return a warning if the set has changed since its start, or an empty string."""
         if names := runner.unstarted:
             return (
                 f"its set has grown, and does not run whole until `systemctl start {join(names)}`"

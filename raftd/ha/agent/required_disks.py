@@ -25,8 +25,9 @@ class RequiredDisks:
 
     @property
     def vetoes(self) -> list[str]:
+        """A message for each recorded disk that this host's set lacks, as of the last read."""
         lacking = disk_users.lacking(self._entries, disks_in(self._runner.members))
-        return [disk_users.advice(self._queue.unit, each) for each in lacking]
+        return [disk_users.advice(self._queue.unit, disk) for disk in lacking]
 
     def poll(self, now: float) -> None:
         if now >= self._poll_at:
@@ -40,12 +41,15 @@ class RequiredDisks:
         The caller has the locks of the disks. Existing entries are written again, so that a
         concurrent `raftctl disks separate` either sees those locks or fails its comparison."""
         self._read()
-        if not self.vetoes and (own := disks_in(self._runner.members)):
-            self._queue.write(*(Put(self._prefix + disk, when) for disk, when in own.items()))
-        return not self.vetoes
+        if self.vetoes:
+            return False
+        own_disks = disks_in(self._runner.members)
+        if entries := [Put(self._prefix + disk, when) for disk, when in own_disks.items()]:
+            self._queue.write(*entries)
+        return True
 
     def _read(self) -> None:
         self._entries = {
-            each.key.removeprefix(self._prefix): each.value.decode(errors="replace")
-            for each in self._queue.page(self._prefix).items
+            item.key.removeprefix(self._prefix): item.value.decode(errors="replace")
+            for item in self._queue.page(self._prefix).items
         }

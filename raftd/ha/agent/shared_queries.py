@@ -40,15 +40,15 @@ class SharedQueries:
 
     def poll_requests(self, place: QueuePlace, *, force: bool = False) -> bool:
         """Return whether there may be a hold or a move for this unit, or a drain of this node."""
-        queue, age_s = self._queue, 0 if force else REQUESTS_S
+        queue = self._queue
+        max_age_s = 0 if force else REQUESTS_S
         try:
             node = queue.node or queue.own(place).node
-            keys = self._shared(f"{node}.requests", age_s, self._requests).splitlines()
+            keys = self._shared(f"{node}.requests", max_age_s, self._requests).splitlines()
         except CallFailed:
             return True
         self.has_hold = f"{HOLDS}{queue.unit}" in keys
-        mine = (f"{MOVES}{queue.unit}", f"{DRAINED}{node}")
-        return self.has_hold or any(each in keys for each in mine)
+        return self.has_hold or f"{MOVES}{queue.unit}" in keys or f"{DRAINED}{node}" in keys
 
     def _requests(self) -> str:
         """Return the keys of all holds, moves and drains, one on each line. If the store's revision
@@ -57,24 +57,35 @@ class SharedQueries:
         if holds.revision != self._revision:
             self._moves_and_drains = [*self._queue.keys(MOVES), *self._queue.keys(DRAINED)]
             self._revision = holds.revision
-        return "\n".join([*(each.key for each in holds.items), *self._moves_and_drains])
+        hold_keys = [item.key for item in holds.items]
+        return "\n".join(hold_keys + self._moves_and_drains)
 
     def poll_units(self, units: Collection[str], wait: Wait) -> bool:
         """Return whether the state or job of one of the units has changed since the last call."""
 
         def query() -> str:
             lines = Systemctl(self._host).run(wait, *_LIST_UNITS).splitlines()
-            return "\n".join(" ".join(line.split()[:5]) for line in lines)
+            # The first five columns are the name, the three states, and the job if there is one.
+            rows = [line.split()[:5] for line in lines]
+            return "\n".join(" ".join(row) for row in rows)
 
-        listed = f"\n{self._shared('host.units', UNITS_S, query)}"
-        before = self._states
-        self._states = [listed.partition(f"\n{each} ")[2].partition("\n")[0] for each in units]
-        return self._states != before
+        listing = "\n" + self._shared("host.units", UNITS_S, query)
+        old_states = self._states
+        self._states = []
+        for unit in units:
+            _, _, after_name = listing.partition(f"\n{unit} ")
+            state, _, _ = after_name.partition("\n")
+            self._states.append(state)
+        return self._states != old_states
 
-    def _shared(self, name: str, age_s: float, query: Callable[[], str]) -> str:
+    def _shared(self, name: str, max_age_s: float, query: Callable[[], str]) -> str:
+        """Return the saved result if it is recent enough. Otherwise, run the query and save it."""
         now = self._host.now()
-        stamp, _, text = self._files.shared_result(name).partition("\n")
-        if not (stamp.isdecimal() and 0 <= now - int(stamp) / 1000 < age_s):
-            text = query()
-            self._files.save_shared_result(name, f"{int(now * 1000)}\n{text}")
+        saved_ms, _, text = self._files.shared_result(name).partition("\n")
+        if saved_ms.isdecimal():
+            age_s = now - int(saved_ms) / 1000
+            if 0 <= age_s < max_age_s:
+                return text
+        text = query()
+        self._files.save_shared_result(name, f"{int(now * 1000)}\n{text}")
         return text

@@ -28,49 +28,77 @@ class StandbyRecovery:
         self._poll_at = 0.0
 
     def poll(self, place: QueuePlace) -> None:
-        agent, now = self._agent, self._agent.host.now()
-        own, is_extended = agent.eligibility, agent.history.last.default_grace_s > GRACE_S
-        if not (own.is_broken or own.is_backing_off(now) or is_extended) or now < self._poll_at:
+        agent = self._agent
+        now = agent.host.now()
+        eligibility = agent.eligibility
+        has_extended_grace = agent.history.last.default_grace_s > GRACE_S
+        has_failed = eligibility.is_broken or eligibility.is_backing_off(now) or has_extended_grace
+        if not has_failed or now < self._poll_at:
             return
         self._poll_at = now + POLL_S
         with suppress(CallFailed):
-            queue = agent.queue.candidates()
-            # A stale read may lack this agent's own last write, so the reset is confirmed.
-            if _was_reset(place, queue) and _was_reset(place, agent.queue.candidates(stale=False)):
-                agent.host.log("an administrator reset the failure state of this host")
-                agent.set_eligibility(Eligibility())
-                place.set_state(Status.WAITS)
-            elif any(each.lease == place.lease for each in queue[1:]):
-                reports = agent.queue.reports()
-                holder = reports.get(queue[0].lease, Report())
-                if own.is_broken and now >= own.offers_at:
-                    self._update_offer(queue[0], holder)
-                self._follow_check(holder, [reports[e] for e in reports if e != place.lease])
+            self._recover(place, now)
+
+    def _recover(self, place: QueuePlace, now: float) -> None:
+        """Follow a reset by an administrator, or else the holder's health. Raises CallFailed."""
+        agent = self._agent
+        candidates = agent.queue.candidates()
+        # A stale read may lack this agent's own last write, so the reset is confirmed.
+        if _was_reset(place, candidates) and _was_reset(place, agent.queue.candidates(stale=False)):
+            agent.host.log("an administrator reset the failure state of this host")
+            agent.set_eligibility(Eligibility())
+            place.set_state(Status.WAITS)
+            return
+
+        is_standby = any(standby.lease == place.lease for standby in candidates[1:])
+        if not is_standby:
+            return
+        holder = candidates[0]
+        reports = agent.queue.reports()
+        holder_report = reports.get(holder.lease, Report())
+        if agent.eligibility.is_broken and now >= agent.eligibility.offers_at:
+            self._update_offer(holder, holder_report)
+        other_reports = [report for lease, report in reports.items() if lease != place.lease]
+        self._follow_check(holder_report, other_reports)
 
     def _follow_check(self, holder: Report, others: list[Report]) -> None:
         """End an extended grace period, and forget a failure of the check that others shared."""
-        agent, series = self._agent, self._agent.history.last.series
-        if passes := holder.check == CHECK_PASSES:
+        agent = self._agent
+        series = agent.history.last.series
+        passes_on_holder = holder.check == CHECK_PASSES
+        if passes_on_holder:
             agent.history.record_pass(is_local=False)
-        peers = [each for each in others if series and each.check_series == series]
-        is_over = (passes and holder in peers) or (peers and agent.history.is_check_changed)
-        if is_over and agent.eligibility.failure.startswith(FAILED_CHECK):
-            how = "has changed" if agent.history.is_check_changed else "passes again"
-            agent.host.log(f"eligible again: the health check failed on several hosts, and {how}")
-            agent.set_eligibility(Eligibility())
+
+        if not series or not agent.eligibility.failure.startswith(FAILED_CHECK):
+            return
+        fellow_failures = [report for report in others if report.check_series == series]
+        if not fellow_failures:
+            return
+        # A pass shows that the shared cause is gone only if the check had failed on that host, too.
+        if agent.history.is_check_changed:
+            how = "has changed"
+        elif passes_on_holder and holder in fellow_failures:
+            how = "passes again"
+        else:
+            return
+        agent.host.log(f"eligible again: the health check failed on several hosts, and {how}")
+        agent.set_eligibility(Eligibility())
 
     def _update_offer(self, holder: Candidate, report: Report) -> None:
         """Offer this host while the holder is unhealthy. During a move, the offer does not change,
         so that it lasts until the start."""
-        agent, eligibility = self._agent, self._agent.eligibility
+        agent = self._agent
         if holder.status is Status.AILING or report.failure:
-            if not eligibility.is_offered:
+            if not agent.eligibility.is_offered:
                 agent.host.log(f"offering to retry {agent.name}: it is failing on {holder.node}")
             agent.set_offered(is_offered=True)
         elif holder.status is Status.RUNS or holder.status.is_held:
             agent.set_offered(is_offered=False)
 
 
-def _was_reset(place: QueuePlace, queue: list[Candidate]) -> bool:
-    is_failure = place.state != "" and place.status in {Status.BROKEN, Status.FAILED}
-    return is_failure and any(c.lease == place.lease and c.status is Status.WAITS for c in queue)
+def _was_reset(place: QueuePlace, candidates: list[Candidate]) -> bool:
+    """Return whether the queue lists this host as eligible, although it has published a failure."""
+    has_published_failure = place.state != "" and place.status in {Status.BROKEN, Status.FAILED}
+    if not has_published_failure:
+        return False
+    return any(host.lease == place.lease and host.status is Status.WAITS for host in candidates)

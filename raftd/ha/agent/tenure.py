@@ -46,12 +46,14 @@ class Tenure:
         self._queue = queue
         self._host = host
         self._files = files
-        self._saved = saved_lease = files.load_lease() or SavedLease(0, None, settings.margins)
+        saved_lease = files.load_lease() or SavedLease(0, None, settings.margins)
+        self._saved = saved_lease
         """What was last saved in /run, so that an unchanged deadline is not written again."""
         self.position = _recovered(saved_lease, files)
-        self.lease, self.margins = saved_lease.lease, saved_lease.margins
-        """The lease is 0 in NO_LEASE. A resumed lease keeps its margins, even if the settings have
-        changed."""
+        self.lease = saved_lease.lease
+        """The lease's ID, or 0 in NO_LEASE."""
+        self.margins = saved_lease.margins
+        """A resumed lease keeps its margins, even if the settings have changed."""
         self.place: QueuePlace | None = None
         """The place in the queue. It is set exactly in QUEUED and LOCKED."""
         self.until = math.inf if saved_lease.until is None else saved_lease.until
@@ -70,7 +72,7 @@ class Tenure:
         """systemd has been told that the agent has started."""
         if self.hold:
             self._apply(Change.HOLD_BEGUN)
-        self.update_members([each.name for each in files.members()])
+        self.update_members([unit.name for unit in files.members()])
 
     @property
     def has_lock(self) -> bool:
@@ -86,14 +88,18 @@ class Tenure:
         return self.position.enforcer is Enforcer.WATCHDOG
 
     def _apply(self, change: Change) -> None:
-        old, was_fenced = self.position, self.is_fenced
-        self.position = after(self.position, change)
-        self.is_stopping |= change is Change.FORBIDDEN
-        self.is_stopping &= self.position.run is Run.FORBIDDEN
+        """Move to the next position, and remove the fence's file if fencing ends."""
+        old = self.position
+        was_fenced = self.is_fenced
+        self.position = after(old, change)
+        if self.position.run is not Run.FORBIDDEN:
+            self.is_stopping = False
+        elif change is Change.FORBIDDEN:
+            self.is_stopping = True
         if was_fenced and not self.is_fenced:
             self._save_fence(None)
         if self.position != old:
-            claim, run, enforcer = (each.name for each in self.position)
+            claim, run, enforcer = (state.name for state in self.position)
             self._host.debug(f"lease {claim}, set {run}, enforcer {enforcer} ({change.name})")
 
     # ---- the lease
@@ -130,6 +136,7 @@ class Tenure:
         return self.place
 
     def _resume(self, state: str) -> None:
+        """Continue with the lease of the previous process. Raises CallFailed."""
         try:
             self.place = self._queue.join(state, self.lease, self.margins)
         except LeaseLost:
@@ -152,8 +159,9 @@ class Tenure:
             if not self.has_lock and self.place.wait_for_lock(0):
                 self._apply(Change.GRANTED)
         except LeaseLost as lost:
-            is_early = self.place.until <= self._host.now() < self.until
-            was_broken = is_early and lost.reason != EXPIRED
+            # The lease has ended, although the deadline of its last renewal has not passed.
+            has_ended_early = self.place.until <= self._host.now() < self.until
+            was_broken = has_ended_early and lost.reason != EXPIRED
             if self.may_be_running:  # if the lock was taken away, another host may get it soon
                 self.mark_unconfirmed()
             return Loss(lost.reason, was_broken)
@@ -161,6 +169,7 @@ class Tenure:
         return None
 
     def _publish(self, until: float) -> None:
+        """Adopt and save a new deadline, if this host has the lock and the set may be running."""
         if self.has_lock and self.may_be_running:
             self.until = until
             self._apply(Change.RENEWED)
@@ -217,22 +226,22 @@ class Tenure:
 
     def arm(self) -> bool:
         """Start fencing, if the lease has the margins for it and the watchdog daemon works. Return
-        whether the set is fenced. The file is written first, because a watchdog daemon that exits
-        looks for it afterwards."""
-        place, files = self.place, self._files
+        whether the set is fenced."""
         is_possible = self.margins.fences and allows(self.position, Change.ARMED)
-        if is_possible and place is not None and files.has_watchdog_daemon():
-            until = place.until
-            if self._has_time(until):
-                if (
-                    self._save_fence(until)
-                    and files.has_watchdog_daemon()
-                    and self._has_time(until)
-                ):
-                    self._apply(Change.ARMED)
-                else:
-                    self._save_fence(None)
+        if is_possible and self.place is not None and self._files.has_watchdog_daemon():
+            self._arm_until(self.place.until)
         return self.is_fenced
+
+    def _arm_until(self, until: float) -> None:
+        if not self._has_time(until):
+            return
+        is_saved = self._save_fence(until)
+        # A watchdog daemon announces its exit before it looks for this file. Checking again after
+        # the write ensures that the daemon sees the file, or that the agent sees the exit.
+        if is_saved and self._files.has_watchdog_daemon() and self._has_time(until):
+            self._apply(Change.ARMED)
+        else:
+            self._save_fence(None)
 
     def _has_time(self, until: float) -> bool:
         return self._host.now() < until - self.margins.term_s
@@ -281,7 +290,8 @@ class Tenure:
     def save_hold(self, lease: int | None) -> None:
         """Begin a hold with this lease, or end the hold. Raises OSError."""
         if lease:  # the deadline is suspended first, so that the disk may take its time
-            self._removal, self._removal_error = None, ""
+            self._removal = None
+            self._removal_error = ""
             self._set_hold(lease)
         self._host.etc.call(lambda: self._files.save_hold(lease), self.pause)
         self._set_hold(lease)
@@ -297,12 +307,15 @@ class Tenure:
         self._removal = self._host.etc.start(lambda: self._files.save_hold(None))
 
     def _retry_removal(self) -> None:
-        """A file that stayed behind would suspend the deadline of the next agent."""
-        if self._removal is not None and (error := self._removal.error):
-            if str(error) != self._removal_error:
-                self._removal_error = str(error)
-                self._host.log(f"<4>cannot save the end of maintenance mode, retrying: {error}")
-            self._remove_hold_file()
+        """Retry a failed removal of the hold's file, which would suspend the next agent's
+        deadline."""
+        if self._removal is None or self._removal.error is None:
+            return
+        error = str(self._removal.error)
+        if error != self._removal_error:
+            self._removal_error = error
+            self._host.log(f"<4>cannot save the end of maintenance mode, retrying: {error}")
+        self._remove_hold_file()
 
     def _set_hold(self, lease: int | None) -> None:
         if lease != self.hold:
@@ -332,15 +345,18 @@ class Tenure:
     def is_fresh(self) -> bool:
         """Whether at least half of the time between a renewal and the stop is left, or no deadline
         applies."""
-        return (
-            self._time_left_s(self.margins.term_s) >= (self.margins.ttl_s - self.margins.term_s) / 2
-        )
+        usable_s = self.margins.ttl_s - self.margins.term_s
+        return self._time_left_s(self.margins.term_s) >= usable_s / 2
 
     def pause(self) -> None:
+        """Sleep for one step, but not beyond a deadline. A signal ends the pause early."""
         self.feed()
-        end = self._host.now() + self.limit_wait(min(STEP_S, self.margins.tick_s))
-        while (left_s := end - self._host.now()) > 0 and not self.sleep(left_s):
-            pass
+        step_s = min(STEP_S, self.margins.tick_s)
+        end = self._host.now() + self.limit_wait(step_s)
+        while (left_s := end - self._host.now()) > 0:
+            is_interrupted = self.sleep(left_s)
+            if is_interrupted:
+                return
 
     def sleep(self, seconds: float) -> bool:
         """Sleep like `Host.pause`. A renewal is published immediately, and also ends the sleep."""
@@ -356,8 +372,12 @@ class Tenure:
         return min(self._before_deadline(seconds), self._watchdog_s / 3)
 
     def _before_deadline(self, seconds: float) -> float:
-        ahead = [self._time_left_s(self.margins.term_s), self._time_left_s(self.margins.kill_s)]
-        return min([seconds, *(each for each in ahead if each > 0)])
+        """Return `seconds`, or the time until the stop or the kill if that comes sooner."""
+        for margin_s in (self.margins.term_s, self.margins.kill_s):
+            left_s = self._time_left_s(margin_s)
+            if left_s > 0:
+                seconds = min(seconds, left_s)
+        return seconds
 
     def become_ready(self) -> None:
         self._is_ready = True
@@ -374,10 +394,10 @@ class Tenure:
         If the agent freezes, the next one must still have time to kill the set. Addresses remove
         themselves at the deadline, so their agent is replaced only after that has happened. With a
         lease that is not direct, their processes may be those of an earlier release."""
-        margins, place = self.margins, self.place
+        margins = self.margins
         if self._time_left_s(margins.ttl_s / 2) > WATCHDOG_S:
             return WATCHDOG_S  # nothing runs, the set is held, or a grace period applies
-        if margins.stops_immediately and place is not None and place.is_direct:
+        if margins.stops_immediately and self.place is not None and self.place.is_direct:
             return min(WATCHDOG_S, margins.ttl_s * 1.25)  # `Host.feed` may skip a fifth
         return WATCHDOG_S * margins.tick_s
 
@@ -388,9 +408,12 @@ class Tenure:
         """Feed the watchdog, and return the timeout of the next call to the node. `keep_alive` runs
         during all calls, except the one that opens the session."""
         self.feed()
-        least = self.margins.tick_s / 2
-        limit = self.limit_wait if self.place is None else self._before_deadline
-        return least if self.must_kill else max(least, limit(TIMEOUT_S))
+        shortest_s = self.margins.tick_s / 2
+        if self.must_kill:
+            return shortest_s
+        if self.place is None:  # nothing feeds systemd's watchdog while the session is opened
+            return max(shortest_s, self.limit_wait(TIMEOUT_S))
+        return max(shortest_s, self._before_deadline(TIMEOUT_S))
 
 
 def _recovered(saved_lease: SavedLease, files: Files) -> Position:

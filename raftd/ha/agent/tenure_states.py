@@ -129,17 +129,19 @@ def allows(position: Position, change: Change) -> bool:
         return False
     if change is Change.PERMITTED and not (has_lock or position.enforcer is Enforcer.NOBODY):
         return False
-    concerned = [state for state in position if change in _LISTED[type(state)]]
-    return all(change in TRANSITIONS[state] for state in concerned)
+    affected_states = [state for state in position if change in _LISTED[type(state)]]
+    return all(change in TRANSITIONS[state] for state in affected_states)
 
 
 def after(position: Position, change: Change) -> Position:
+    """Return the position after a change. A machine that does not list it keeps its state."""
     assert allows(position, change), f"{change} cannot happen in {position}"
-    states = (TRANSITIONS[state].get(change, state) for state in position)
-    return Position(*cast("tuple[Claim, Run, Enforcer]", tuple(states)))
+    claim, run, enforcer = (TRANSITIONS[state].get(change, state) for state in position)
+    return Position(cast("Claim", claim), cast("Run", run), cast("Enforcer", enforcer))
 
 
 _LISTED: dict[type, set[Change]] = {
     machine: {change for state in machine for change in TRANSITIONS[state]}
     for machine in (Claim, Run, Enforcer)
 }
+"""The changes that each machine lists for any of its states."""

@@ -28,10 +28,13 @@ _NODE_S = 0.2
 def validate(queue: Queue, files: Files, timeout_s: float) -> dict[str, Any]:
     """Return the decoded settings file. Raises Failure if it is invalid, or if it changes the times
     of an existing agent to values that the node rejects."""
-    table, lease = settings.read(queue.unit), files.load_lease()
-    chosen, last = settings.from_table(table), _last_valid(files)
-    if (before := last or lease) and chosen.margins not in {Margins(), before.margins}:
-        margins = chosen.margins_for([each.name for each in files.members()])
+    table = settings.read(queue.unit)
+    saved_lease = files.load_lease()
+    chosen = settings.from_table(table)
+    previous = _last_valid(files) or saved_lease
+    # The node need not be asked about the default times, or about those that are already in use.
+    if previous is not None and chosen.margins not in {Margins(), previous.margins}:
+        margins = chosen.margins_for([unit.name for unit in files.members()])
         try:
             queue.try_session(margins.ttl_s, margins.term_s, timeout_s)
         except Invalid as error:
@@ -59,7 +62,8 @@ def persist(unit: str, files: Files) -> None:
     """Save the settings in use durably, or the defaults if their file was deleted. This accesses
     the disk. Raises OSError."""
     if text := files.state("settings"):
-        files.save_settings(text if os.path.lexists(settings.path_of(unit)) else "{}")
+        has_file = os.path.lexists(settings.path_of(unit))
+        files.save_settings(text if has_file else "{}")
 
 
 def _last_text(files: Files) -> str:
@@ -68,6 +72,7 @@ def _last_text(files: Files) -> str:
 
 def _last_valid(files: Files) -> Settings | None:
     with suppress(ValueError):
-        if isinstance(table := json.loads(_last_text(files)), dict):
+        table = json.loads(_last_text(files))
+        if isinstance(table, dict):
             return settings.from_table(table)
     return None

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
-from unittest.mock import MagicMock
 
 import pytest
 
 from raftd.ha.agent.failback import Failback
-from raftd.ha.agent.holder import HolderStates
+from raftd.ha.agent.switchover import Switchover
 from raftd.workloads import preferences
 from raftd.workloads.keys import HOLDERS, MOVES, PREFERENCES, SERVICES, place_of
 from raftd.workloads.preferences import Preference
@@ -116,9 +115,8 @@ def dequeue_unreachable(queue, place):
     queue.reachable_nodes = lambda **_: {"node1"}
     tenure = SimpleNamespace(lease=place.lease, must_stop=False)
     host = SimpleNamespace(now=lambda: 0.0)
-    agent = MagicMock(queue=queue, tenure=tenure, host=host)
-    agent.name = UNIT
-    HolderStates(agent).dequeue_unreachable()
+    agent = SimpleNamespace(queue=queue, tenure=tenure, host=host)
+    Switchover(agent, health=None, own_status=None).dequeue_unreachable()
 
 
 def test_a_holder_dequeues_unreachable_standbys_but_not_the_keys_of_holds_or_other_sets(queue):
