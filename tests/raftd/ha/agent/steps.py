@@ -1,4 +1,4 @@
-"""Fixtures and an administrator's actions for the simulated hosts of elections.py."""
+"""Fixtures, observations and an administrator's actions for the simulated hosts of elections.py."""
 
 from __future__ import annotations
 
@@ -8,9 +8,23 @@ import pytest
 
 from raftd.ha.base.margins import Margins
 from raftd.ha.local.settings import CheckSettings, Settings
-from raftd.workloads import services
-from raftd.workloads.keys import HOLDS, MOVES, SERVICES
-from raftd.workloads.services import ASKED, RESUMING, Hold, Move
+from raftd.workloads import agents, preferences, services
+from raftd.workloads.keys import (
+    HOLDS,
+    MOVES,
+    PREFERENCES,
+    SERVICES,
+    report_of,
+)
+from raftd.workloads.preferences import Preference
+from raftd.workloads.services import (
+    ASKED,
+    RESUMING,
+    SAVED,
+    Hold,
+    Move,
+)
+from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, World
 from tests.raftd.ha.agent.elections_nodes import NODES
 
@@ -29,6 +43,7 @@ def gap(world: World) -> float:
 
 
 USUAL, FAST, SLOW = Margins(), Margins(2, 0), Margins(60, 40)
+FENCED = Margins(30, fences=True)
 CHECK = CheckSettings("command", "probe")
 
 
@@ -47,6 +62,17 @@ def three(make_world):
         return world
 
     return three
+
+
+@pytest.fixture(name="world")
+def running_world(make_world) -> World:
+    """node1 runs the unit, and node2 and node3 wait, in this order."""
+    world = make_world(*NODES)
+    for name in NODES:
+        world[name].elect()
+        world.run(0.5)
+    assert world.running() == ["node1"]
+    return world
 
 
 def last_move(world):
@@ -75,6 +101,56 @@ def resume(world):
         )
 
 
+@pytest.fixture(name="world")
+def held_world(three):
+    """node1 runs the unit in maintenance mode."""
+    world = three()
+    hold(world, "node1")
+    world.run(3)
+    assert held(world).step == SAVED
+    return world
+
+
 def seeds(usual, quick=0):
     more = range(quick, int(os.environ.get("ELECTION_SEEDS", usual)))
     return [*range(quick), *(pytest.param(each, marks=pytest.mark.long) for each in more)]
+
+
+# ---- observations and other actions
+
+
+def report(world, node):
+    lease = next(each.lease for each in world.queue() if each.node == node)
+    return agents.decode(world.get(report_of(UNIT, lease)) or "")
+
+
+def prefer(world, *nodes, after_s=0):
+    world.put(f"{PREFERENCES}{UNIT}", preferences.encode(Preference(nodes, after_s * 1000)))
+
+
+def findings(world):
+    return {each.code: each for each in world.do(world.nodes.findings)}
+
+
+def seconds_until(world, is_done, limit_s):
+    began = world.now
+    while not is_done():
+        assert world.now < began + limit_s
+        world.run(0.25)
+    return world.now - began
+
+
+def starts(world):
+    return sum(each.starts for each in world.machines.values())
+
+
+def status(world, node):
+    return Status.of(world.states()[node])
+
+
+def upgrade(world):
+    """Restart one node after the other, and wait for the new feature level."""
+    for name in NODES:
+        world.nodes.restart(name, 1)
+        world.run(6)
+    world.run(20)

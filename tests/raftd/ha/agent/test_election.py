@@ -9,26 +9,15 @@ from raftd.workloads.services import Candidate, choose
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, World, make_world
 from tests.raftd.ha.agent.elections_nodes import NODES
-from tests.raftd.ha.agent.steps import gap, move_request
+from tests.raftd.ha.agent.steps import gap, move_request, running_world
 
 pytestmark = pytest.mark.long
 
-__all__ = ["make_world"]
+__all__ = ["make_world", "running_world"]
 
 LEASE_S = 19.0
 """The TTL, the leader's margin, its next look, and a start."""
 WISH = f"{MOVES}{UNIT}"
-
-
-@pytest.fixture
-def world(make_world) -> World:
-    """node1 runs the unit, and node2 and node3 wait, in this order."""
-    world = make_world(*NODES)
-    for name in NODES:
-        world[name].elect()
-        world.run(0.5)
-    assert world.running() == ["node1"]
-    return world
 
 
 # ---- who should run it

@@ -11,7 +11,7 @@ from raftd.workloads.keys import report_of
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_host import TARGET
 from tests.raftd.ha.agent.elections_nodes import NODES
-from tests.raftd.ha.agent.steps import hold, move_request, resume, three
+from tests.raftd.ha.agent.steps import hold, move_request, resume, three, upgrade
 
 __all__ = ["make_world", "three"]
 
@@ -33,14 +33,6 @@ def world(three):
 def ttls(world):
     leases = {each.id: each.ttl_ms / 1000 for each in world.do(world.nodes.leases)}
     return {each.node: leases[each.lease] for each in world.queue()}
-
-
-def upgrade(world):
-    """Restart one node after the other, and wait for the new feature level."""
-    for name in NODES:
-        world.nodes.restart(name, 1)
-        world.run(6)
-    world.run(20)
 
 
 def finding(world):

@@ -4,7 +4,7 @@ from errno import ENOSPC
 
 from raftd.ha.local.settings import Settings
 from tests.raftd.ha.agent.elections import make_world
-from tests.raftd.ha.agent.test_election_reports import FENCED
+from tests.raftd.ha.agent.steps import FENCED
 
 __all__ = ["make_world"]
 

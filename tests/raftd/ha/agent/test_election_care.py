@@ -7,7 +7,7 @@ import pytest
 from raftd.errors import EXPIRED
 from raftd.ha.base.failure import Failure
 from raftd.workloads.keys import HOLDS, SERVICES
-from raftd.workloads.services import SAVED, Hold
+from raftd.workloads.services import Hold
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_nodes import NODES
@@ -18,7 +18,7 @@ from tests.raftd.ha.agent.steps import (
     USUAL,
     gap,
     held,
-    hold,
+    held_world,
     last_move,
     move_request,
     resume,
@@ -27,7 +27,7 @@ from tests.raftd.ha.agent.steps import (
 
 pytestmark = pytest.mark.long
 
-__all__ = ["make_world", "three"]
+__all__ = ["held_world", "make_world", "three"]
 HOLD = f"{HOLDS}{UNIT}"
 
 
@@ -192,15 +192,6 @@ def test_with_only_broken_standbys_the_service_stays_until_an_administrator_move
     move_request(world, "node3")
     world.run(5)
     assert world.states()["node3"] == Status.RUNS
-
-
-@pytest.fixture
-def world(three):
-    world = three()
-    hold(world, "node1")
-    world.run(3)
-    assert held(world).step == SAVED
-    return world
 
 
 @pytest.mark.parametrize("fault", ["cut", "stop_elect", "kill_elect"])

@@ -13,9 +13,16 @@ from raftd.ha.local.files import Files
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_nodes import NODES
-from tests.raftd.ha.agent.steps import CHECK, move_request, seeds, three
-from tests.raftd.ha.agent.test_election_checks import findings, seconds_until, starts
-from tests.raftd.ha.agent.test_election_reports import report
+from tests.raftd.ha.agent.steps import (
+    CHECK,
+    findings,
+    move_request,
+    report,
+    seconds_until,
+    seeds,
+    starts,
+    three,
+)
 
 __all__ = ["make_world", "three"]
 

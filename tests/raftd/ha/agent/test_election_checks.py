@@ -11,8 +11,16 @@ from raftd.workloads import agents
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_nodes import NODES
-from tests.raftd.ha.agent.steps import CHECK, move_request, seeds, three
-from tests.raftd.ha.agent.test_election_reports import report
+from tests.raftd.ha.agent.steps import (
+    CHECK,
+    findings,
+    move_request,
+    report,
+    seconds_until,
+    seeds,
+    starts,
+    three,
+)
 
 __all__ = ["make_world", "three"]
 
@@ -20,22 +28,6 @@ pytestmark = pytest.mark.long
 
 EVERYWHERE = CHECK._replace(standby=True, interval_s=1, failures=2)
 OPTIONAL = EVERYWHERE._replace(required=False)
-
-
-def findings(world):
-    return {each.code: each for each in world.do(world.nodes.findings)}
-
-
-def seconds_until(world, is_done, limit_s):
-    began = world.now
-    while not is_done():
-        assert world.now < began + limit_s
-        world.run(0.25)
-    return world.now - began
-
-
-def starts(world):
-    return sum(each.starts for each in world.machines.values())
 
 
 def replace_agent_repeatedly(machine, chance, seconds, *, forgets=False):

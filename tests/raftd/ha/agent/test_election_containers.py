@@ -10,15 +10,14 @@ from raftd.workloads import agents
 from raftd.workloads.keys import report_of
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_containers import containers
-from tests.raftd.ha.agent.elections_nodes import NODES
-from tests.raftd.ha.agent.steps import FAST, SLOW, USUAL, seeds, three
-from tests.raftd.ha.agent.test_election_faults import (
-    FENCED,
-    _disturb,
-    _recovers,
-    _stalls,
-    _usual_faults,
+from tests.raftd.ha.agent.elections_faults import (
+    assert_recovers,
+    disturb,
+    systemd_faults,
+    usual_faults,
 )
+from tests.raftd.ha.agent.elections_nodes import NODES
+from tests.raftd.ha.agent.steps import FAST, FENCED, SLOW, USUAL, seeds, three
 
 __all__ = ["containers", "make_world", "three"]
 
@@ -66,12 +65,12 @@ def test_a_container_never_runs_on_two_hosts(three, seed):
             _partition(world, world[holder], chance)
         for _ in range(10):
             machine = world[chance.choice([*NODES, *world.running()])]
-            faults = _usual_faults(world, machine, chance) + _stalls(machine, chance)
-            _disturb(chance, faults + _engine_faults(machine, chance))
+            faults = usual_faults(world, machine, chance) + systemd_faults(machine, chance)
+            disturb(chance, faults + _engine_faults(machine, chance))
             world.run(chance.choice((0.02, 0.5, 3, 12, 40)) * chance.random() * scale)
         _repair(world)
         world.run(20 * scale)
-    _recovers(world)
+    assert_recovers(world)
     assert sum(each.containers for each in world.machines.values()) > 1
 
 

@@ -10,12 +10,11 @@ from raftd.workloads import preferences
 from raftd.workloads.keys import PREFERENCES, place_of
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, World, make_world
-from tests.raftd.ha.agent.steps import hold, move_request
-from tests.raftd.ha.agent.test_election import world
+from tests.raftd.ha.agent.steps import hold, move_request, running_world
 
 pytestmark = pytest.mark.long
 
-__all__ = ["make_world", "world"]
+__all__ = ["make_world", "running_world"]
 
 FAILBACK = preferences.encode(preferences.Preference(("node3",), 1))
 PLANS = {

@@ -7,8 +7,7 @@ from raftd.ha.systemd.unit_set import discover, other_locks
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_host import FakeCommand, FakeFiles
-from tests.raftd.ha.agent.steps import move_request, three
-from tests.raftd.ha.agent.test_election_recovery import findings, status
+from tests.raftd.ha.agent.steps import findings, move_request, status, three
 from tests.raftd.ha.unit_graph import APP, graph
 
 __all__ = ["make_world", "three"]

@@ -13,9 +13,18 @@ from raftd.workloads.keys import SERVICES
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_host import TARGET
-from tests.raftd.ha.agent.steps import CHECK, held, hold, move_request, resume, seeds, three
-from tests.raftd.ha.agent.test_election_checks import seconds_until, starts
-from tests.raftd.ha.agent.test_election_faults import FENCED
+from tests.raftd.ha.agent.steps import (
+    CHECK,
+    FENCED,
+    held,
+    hold,
+    move_request,
+    resume,
+    seconds_until,
+    seeds,
+    starts,
+    three,
+)
 
 __all__ = ["make_world", "three"]
 

@@ -8,8 +8,7 @@ import pytest
 
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_nodes import NODES
-from tests.raftd.ha.agent.steps import move_request, seeds, three
-from tests.raftd.ha.agent.test_election_checks import findings, seconds_until
+from tests.raftd.ha.agent.steps import findings, move_request, seconds_until, seeds, three
 
 __all__ = ["make_world", "three"]
 

@@ -17,8 +17,17 @@ from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_nodes import NODES
-from tests.raftd.ha.agent.steps import CHECK, hold, last_move, move_request, seeds, three
-from tests.raftd.ha.agent.test_election_reports import prefer
+from tests.raftd.ha.agent.steps import (
+    CHECK,
+    findings,
+    hold,
+    last_move,
+    move_request,
+    prefer,
+    seeds,
+    status,
+    three,
+)
 
 __all__ = ["make_world", "three"]
 pytestmark = pytest.mark.long
@@ -28,14 +37,6 @@ NOTICE_S = 25
 """Every fault is reported within this time: a lease expires, or a check fails three times."""
 HEALING_S = MAX_OFFER_DELAY_S + 30
 """Failover works again within this time after the last fault has been removed."""
-
-
-def findings(world):
-    return {each.code: each for each in world.do(world.nodes.findings)}
-
-
-def status(world, node):
-    return Status.of(world.states()[node])
 
 
 def within(world, seconds, is_done):

@@ -10,28 +10,28 @@ import trio
 from raftd.ha.agent.start_blockers import StartBlockers
 from raftd.ha.local import settings
 from raftd.ha.local.settings import Settings
-from raftd.workloads import agents, preferences
-from raftd.workloads.keys import HOLDERS, PREFERENCES, REBOOT, SERVICES, report_of
-from raftd.workloads.preferences import Preference
+from raftd.workloads import agents
+from raftd.workloads.keys import HOLDERS, REBOOT, SERVICES
 from raftd.workloads.services import RETURNED, Move, decode
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_host import ADDRESS
-from tests.raftd.ha.agent.steps import SLOW, hold, last_move, move_request, resume, seeds, three
-from tests.raftd.ha.agent.test_election_faults import FENCED
+from tests.raftd.ha.agent.steps import (
+    FENCED,
+    SLOW,
+    hold,
+    last_move,
+    move_request,
+    prefer,
+    report,
+    resume,
+    seeds,
+    three,
+)
 
 pytestmark = pytest.mark.long
 
 __all__ = ["make_world", "three"]
-
-
-def report(world, node):
-    lease = next(each.lease for each in world.queue() if each.node == node)
-    return agents.decode(world.get(report_of(UNIT, lease)) or "")
-
-
-def prefer(world, *nodes, after_s=0):
-    world.put(f"{PREFERENCES}{UNIT}", preferences.encode(Preference(nodes, after_s * 1000)))
 
 
 # ---- reports

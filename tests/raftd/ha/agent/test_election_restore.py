@@ -11,11 +11,9 @@ from raftd.ha.local.files import Files
 from raftd.workloads.keys import RESUMES
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, make_world
-from tests.raftd.ha.agent.steps import held, resume, seeds, three
-from tests.raftd.ha.agent.test_election_care import world
-from tests.raftd.ha.agent.test_election_checks import findings, starts
+from tests.raftd.ha.agent.steps import findings, held, held_world, resume, seeds, starts, three
 
-__all__ = ["make_world", "three", "world"]
+__all__ = ["held_world", "make_world", "three"]
 
 pytestmark = pytest.mark.long
 

@@ -15,8 +15,7 @@ from raftd.workloads.services import SAVED, TAKEN, Hold
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_host import ADDRESS, FILE_SYSTEMS, UNIT
-from tests.raftd.ha.agent.steps import CHECK, held, hold, move_request, resume, seeds, three
-from tests.raftd.ha.agent.test_election_reports import report
+from tests.raftd.ha.agent.steps import CHECK, held, hold, move_request, report, resume, seeds, three
 
 pytestmark = pytest.mark.long
 

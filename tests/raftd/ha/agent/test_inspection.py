@@ -8,8 +8,7 @@ import pytest
 
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_nodes import NODES
-from tests.raftd.ha.agent.steps import hold, move_request, seeds, three
-from tests.raftd.ha.agent.test_election_reports import report
+from tests.raftd.ha.agent.steps import hold, move_request, report, seeds, three
 
 __all__ = ["make_world", "three"]
 

@@ -12,11 +12,19 @@ from raftd.workloads import agents, keys
 from raftd.workloads import disks as records
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, Machine, make_world
+from tests.raftd.ha.agent.elections_faults import assert_recovers, usual_faults
 from tests.raftd.ha.agent.elections_host import FakeCommand, FakeFiles
 from tests.raftd.ha.agent.elections_nodes import NODES
-from tests.raftd.ha.agent.steps import CHECK, hold, move_request, resume, seeds, three
-from tests.raftd.ha.agent.test_election_faults import _recovers, _usual_faults
-from tests.raftd.ha.agent.test_election_recovery import findings, status
+from tests.raftd.ha.agent.steps import (
+    CHECK,
+    findings,
+    hold,
+    move_request,
+    resume,
+    seeds,
+    status,
+    three,
+)
 from tests.raftd.ha.disk_host import KEY, RECORD
 
 pytestmark = pytest.mark.long
@@ -167,8 +175,8 @@ def test_no_host_starts_without_the_disk_whatever_happens(three, disk, seed):
         if chance.random() < 0.3:
             edit(disk, machine, reloads=machine.name not in disk.hosts or chance.random() < 0.5)
         with suppress(CallFailed):
-            chance.choice(_usual_faults(world, machine, chance))()
+            chance.choice(usual_faults(world, machine, chance))()
         world.run(chance.choice((0.5, 3, 25)) * chance.random())
     for each in sorted({*NODES} - disk.hosts):
         edit(disk, world[each])
-    _recovers(world)
+    assert_recovers(world)
