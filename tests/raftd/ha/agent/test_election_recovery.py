@@ -294,3 +294,15 @@ def test_a_reload_neither_interrupts_the_service_nor_changes_the_queue(three):
     world.run(20)
     assert not any(world[node].agent in agents for node in NODES)
     assert ([each.lease for each in world.queue()], world["node1"].starts) == (before, 1)
+
+
+def test_with_only_broken_standbys_the_service_stays_until_an_administrator_moves_it(three):
+    world = three()
+    world["node2"].lives_s = world["node3"].lives_s = 0.05
+    world.drain("node1")
+    world.run(400)
+    assert (world.running(), world["node1"].starts) == (["node1"], 2)
+    world["node3"].lives_s = float("inf")
+    move_request(world, "node3")
+    world.run(5)
+    assert world.states()["node3"] == Status.RUNS

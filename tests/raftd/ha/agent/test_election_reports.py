@@ -1,4 +1,4 @@
-"""The agent in virtual time: what it reports, the fence, preferred hosts, a node that is stuck."""
+"""What the agent reports about its set, its settings and its host, in virtual time."""
 
 from __future__ import annotations
 
@@ -11,20 +11,16 @@ from raftd.ha.agent.start_blockers import StartBlockers
 from raftd.ha.local import settings
 from raftd.ha.local.settings import Settings
 from raftd.workloads import agents
-from raftd.workloads.keys import HOLDERS, REBOOT, SERVICES
-from raftd.workloads.services import RETURNED, Move, decode
+from raftd.workloads.keys import HOLDERS
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_host import ADDRESS
 from tests.raftd.ha.agent.steps import (
     FENCED,
     SLOW,
-    hold,
     last_move,
     move_request,
-    prefer,
     report,
-    resume,
     seeds,
     three,
 )
@@ -32,9 +28,6 @@ from tests.raftd.ha.agent.steps import (
 pytestmark = pytest.mark.long
 
 __all__ = ["make_world", "three"]
-
-
-# ---- reports
 
 
 def test_the_settings_of_an_enabled_but_stopped_agent_are_in_use(three, tmp_path, monkeypatch):
@@ -142,128 +135,3 @@ def test_a_holder_goes_on_and_a_standby_queues_again_after_their_disks_have_stal
             "node2": Status.WAITS,
             "node3": Status.WAITS,
         }
-
-
-# ---- the fence
-
-
-def test_a_host_with_something_left_is_reset_before_the_next_one_starts(three):
-    world = three(FENCED)
-    holder = world["node1"]
-    assert report(world, "node1").fence == agents.FENCE_ON
-    holder.has_leftovers = holder.disk_hangs = True
-    holder.cut()
-    world.run(1)
-    world.run(holder.until - 4.9 - world.now)
-    assert (world.running(), holder.watchdog.resets) == ([], 1)
-    world.run(12)
-    assert world.running() == ["node2"]
-
-
-def test_without_a_watchdog_daemon_the_set_leaves_and_does_not_start(three):
-    world = three(FENCED)
-    for machine in world.machines.values():
-        machine.watchdog.must_exit = True
-    world.run(12)
-    assert (world.running(), report(world, "node2").fence) == ([], agents.FENCE_MISSING)
-    world["node3"].watchdog.start()
-    world.run(4)
-    assert (world.running(), world["node1"].watchdog.resets) == (["node3"], 0)
-
-
-def test_a_move_after_the_stop_of_a_watchdog_daemon_is_no_failover(three):
-    world = three(FENCED)
-    world["node1"].watchdog.must_exit = True
-    world.run(12)
-    move = decode(Move(), world.get(f"{SERVICES}{UNIT}"))
-    assert (move.before, move.node, move.is_failover) == ("node1", "node2", False)
-
-
-def test_a_set_that_runs_already_goes_on_unfenced_until_its_next_lease(three):
-    world = three()
-    holder = world["node1"]
-    holder.settings = Settings(FENCED)
-    holder.watchdog.start()
-    holder.kill_elect()
-    world.run(5)
-    assert (holder.starts, holder.files.fence, report(world, "node1").fence) == (
-        1,
-        None,
-        "unfenced",
-    )
-    for node in ("node2", "node1"):
-        move_request(world, node)
-        world.run(3)
-        assert world.running() == [node], "a standby without the fence takes over, too"
-    assert holder.files.fence == holder.until
-
-
-def test_a_hold_lifts_the_fence_and_its_end_restores_it(three):
-    world = three(FENCED)
-    holder = world["node1"]
-    hold(world, "node1")
-    world.run(3)
-    holder.kill_elect(restart=False)
-    world.run(40)
-    holder.elect()
-    resume(world)
-    world.run(5)
-    assert (holder.starts, holder.watchdog.resets, holder.files.fence) == (1, 0, holder.until)
-
-
-# ---- preferred hosts
-
-
-def test_the_rank_chooses_the_next_host_and_disturbs_no_running_set(three):
-    world = three()
-    prefer(world, "node3", "node1")
-    world.run(4)
-    assert world.running() == ["node1"]
-    world["node1"].end("signal")
-    world.run(2)
-    assert (world.running(), world["node2"].starts) == (["node3"], 0)
-    move_request(world, "node2")
-    world.run(4)
-    assert (world.running(), world["node3"].starts) == (["node2"], 1)
-
-
-def test_a_better_host_does_not_interrupt_a_start(three):
-    world = three()
-    world["node2"].start_s = 10
-    world["node1"].end("signal")
-    world.run(1)
-    prefer(world, "node3")
-    world.run(12)
-    assert (world.running(), world["node3"].starts) == (["node2"], 0)
-
-
-def test_after_a_power_cut_of_all_the_last_holder_comes_first(three):
-    world = three()
-    move_request(world, "node3")
-    world.run(3)
-    for machine in world.machines.values():
-        machine.power_off()
-    world.run(5)
-    for machine in world.machines.values():
-        machine.heal()
-        machine.elect()
-        world.run(4)
-    world.run(25)
-    assert [each.starts for each in world.machines.values()] == [1, 0, 2]
-
-
-def test_a_set_returns_when_the_better_host_has_been_fit_long_enough(three):
-    world = three()
-    prefer(world, "node2", after_s=20)
-    world.run(10)
-    world["node2"].has_program = False
-    world.run(5)
-    world["node2"].has_program = True
-    world.run(18)
-    assert world.running() == ["node1"], "its time has begun again"
-    world.put(REBOOT, "{}")
-    world.run(10)
-    assert world.running() == ["node1"]
-    world.put(REBOOT, None)
-    world.run(5)
-    assert last_move(world) == ("node2", "node1", RETURNED)

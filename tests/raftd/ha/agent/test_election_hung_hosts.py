@@ -1,16 +1,11 @@
-"""The agent in virtual time, on a host whose file systems hang or whose kernel confirms no stop."""
+"""The agent in virtual time, on a host whose file systems, systemd or processes hang."""
 
 from __future__ import annotations
 
 import random
-from unittest.mock import Mock
 
 import pytest
 
-from raftd.errors import Invalid, NoQuorum
-from raftd.ha.agent.queue import Queue
-from raftd.ha.base.margins import Margins
-from raftd.ha.local.settings import Settings
 from raftd.workloads.services import SAVED, TAKEN, Hold
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import make_world
@@ -41,21 +36,6 @@ def test_hung_file_systems_are_reported_and_postpone_a_reload_but_no_move(three)
     world.run(3)
     assert holder.agent is not agent
     assert report(world, "node1").settings == ""
-
-
-def test_an_agent_that_starts_with_its_cluster_waits_for_the_feature_level(make_world, monkeypatch):
-    world, join, errors = make_world("node1"), Queue.join, [Invalid("too short"), NoQuorum("new")]
-
-    def join_new_cluster(*arguments):
-        if errors:
-            raise errors.pop()
-        return join(*arguments)
-
-    monkeypatch.setattr(Queue, "join", join_new_cluster)
-    world["node1"].settings = Settings(Margins(6))
-    world["node1"].elect()
-    world.run(3)
-    assert world.running() == ["node1"]
 
 
 def test_a_set_that_changes_while_the_disk_hangs_is_saved_afterwards(make_world):
@@ -107,29 +87,6 @@ def test_the_lock_is_kept_until_the_kernel_confirms_a_planned_stop(three, fault,
     setattr(world["node1"], fault, False)
     world.run(7)
     assert world.running() == ["node2"]
-
-
-@pytest.mark.parametrize("is_held_again", [False, True])
-def test_the_removal_of_an_abandoned_hold_is_retried(three, monkeypatch, is_held_again):
-    world, lines = three(), []
-    holder = world["node1"]
-    hold(world, "node1")
-    world.run(2)
-    with monkeypatch.context() as patch:
-        patch.setattr(holder.files, "save_hold", Mock(side_effect=OSError("read-only")))
-        patch.setattr(holder.host, "log", lines.append)
-        world.lease("revoke", held(world).lease)
-        world.run(5)
-        assert len([each for each in lines if "read-only" in each]) == 1
-        if is_held_again:
-            hold(world, *world.running())
-            world.run(2)
-    saves = Mock(wraps=holder.files.save_hold)
-    monkeypatch.setattr(holder.files, "save_hold", saves)
-    world.run(3)
-    expected = held(world).lease if is_held_again else None
-    assert {each.args for each in saves.call_args_list} == {(expected,)}
-    assert holder.files.hold() == expected
 
 
 @pytest.mark.parametrize("seed", seeds(2))

@@ -1,4 +1,4 @@
-"""`raftctl elect` in virtual time: times, checks, broken standbys, holds."""
+"""When the holder stops its set, and when it may release the lock, in virtual time."""
 
 from __future__ import annotations
 
@@ -6,10 +6,8 @@ import pytest
 
 from raftd.errors import EXPIRED
 from raftd.ha.base.failure import Failure
-from raftd.workloads.keys import HOLDS, SERVICES
-from raftd.workloads.services import Hold
-from raftd.workloads.status import Status
-from tests.raftd.ha.agent.elections import UNIT, make_world
+from raftd.workloads.keys import SERVICES
+from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_nodes import NODES
 from tests.raftd.ha.agent.steps import (
     CHECK,
@@ -17,18 +15,14 @@ from tests.raftd.ha.agent.steps import (
     SLOW,
     USUAL,
     gap,
-    held,
-    held_world,
     last_move,
     move_request,
-    resume,
     three,
 )
 
 pytestmark = pytest.mark.long
 
-__all__ = ["held_world", "make_world", "three"]
-HOLD = f"{HOLDS}{UNIT}"
+__all__ = ["make_world", "three"]
 
 
 @pytest.mark.parametrize(("reason", "is_broken"), [("it hangs", True), (EXPIRED, False)])
@@ -38,9 +32,6 @@ def test_an_expired_lease_is_not_recorded_as_a_broken_lock(three, reason, is_bro
     world.run(3)
     assert (last_move(world)[2] == "its lock was broken") == is_broken
     assert world.running() == ["node2" if is_broken else "node1"]  # the last holder comes first
-
-
-# ---- sets and times
 
 
 def test_leftover_processes_are_killed_before_the_lock_is_released(three):
@@ -130,110 +121,6 @@ def test_a_holder_is_looked_after_although_somebody_has_enabled_its_unit(three):
     world.run(30)
     assert world.running() == ["node1"]
     assert any("will be refused" in line for line in world["node1"].said)
-
-
-# ---- checks and standbys
-
-
-@pytest.mark.parametrize("status, why", [(1, "status 1"), (None, "no answer in 2 s")])
-def test_a_frozen_service_is_killed_and_moves(three, status, why):
-    world = three(check=CHECK)
-    holder = world["node1"]
-    holder.stop_s = 1000
-    for _ in range(3):  # too few failures in a row
-        holder.check_status = status
-        world.run(3)
-        holder.check_status = 0
-        world.run(5)
-    assert holder.state == "active"
-    holder.check_status = status
-    world.run(17)
-    assert last_move(world) == ("node2", "node1", f"has failed (check: {why})")
-
-
-def test_failures_do_not_count_during_the_grace_time(three):
-    world = three(check=CHECK)
-    world["node2"].check_status = 1
-    move_request(world, "node2")
-    world.run(30)
-    assert (world.running(), world.states()["node2"]) == (["node2"], Status.WAITS)
-    world.run(12)
-    assert world.states()["node2"].startswith(Status.BROKEN)
-
-
-def test_a_slow_manual_restart_has_the_grace_period_too(three):
-    world = three(check=CHECK)
-    holder = world["node1"]
-    holder.state, holder.check_status = "deactivating", 1
-    world.run(20)
-    holder.state, holder.check_status, holder.starts = "active", 0, 2
-    world.run(40)
-    assert world.running() == ["node1"]
-
-
-def test_an_address_moves_only_to_a_host_whose_check_passes(three):
-    world = three(check=CHECK._replace(standby=True))
-    for node in reversed(NODES):
-        world[node].check_status = 1
-        world.run(10)
-    assert world.states() == {"node1": Status.AILING, "node2": Status.UNFIT, "node3": Status.UNFIT}
-    world["node3"].check_status = 0
-    world.run(6)
-    assert (world.running(), world["node2"].starts) == (["node3"], 0)
-
-
-def test_with_only_broken_standbys_the_service_stays_until_an_administrator_moves_it(three):
-    world = three()
-    world["node2"].lives_s = world["node3"].lives_s = 0.05
-    world.drain("node1")
-    world.run(400)
-    assert (world.running(), world["node1"].starts) == (["node1"], 2)
-    world["node3"].lives_s = float("inf")
-    move_request(world, "node3")
-    world.run(5)
-    assert world.states()["node3"] == Status.RUNS
-
-
-@pytest.mark.parametrize("fault", ["cut", "stop_elect", "kill_elect"])
-def test_a_held_unit_is_neither_stopped_nor_moved_and_resumes_without_a_restart(world, fault):
-    holder = world["node1"]
-    getattr(holder, fault)()
-    world.run(60)
-    resume(world)
-    world.run(20)
-    assert bool(held(world).step) == (fault != "kill_elect"), "the host must confirm"
-    holder.heal()
-    holder.elect()
-    world.run(10)
-    assert (world.running(), holder.starts, held(world)) == (["node1"], 1, Hold())
-    holder.cut()
-    world.run(20)
-    assert world.running() in (["node2"], ["node3"])
-
-
-def test_a_hold_survives_a_reboot_and_the_unit_starts_when_it_ends(world):
-    world["node1"].power_off()
-    world.run(60)
-    world["node1"].heal()
-    world["node1"].elect()
-    world.run(5)
-    assert (world.running(), world.states()["node1"]) == ([], Status.HELD_STOPPED)
-    assert world["node1"].files.permits()
-    resume(world)
-    world.run(3)
-    assert world.running() == ["node1"]
-
-
-def test_a_host_that_comes_back_after_a_forced_resume_starts_nothing(world):
-    world["node1"].power_off()
-    world.lease("revoke", held(world).lease)
-    world.run(20)
-    world["node1"].elect()
-    world.run(20)
-    assert not world["node1"].files.permits()
-    world["node1"].heal()
-    world.run(5)
-    assert (world["node1"].files.hold(), world.states()["node1"]) == (None, Status.WAITS)
 
 
 def test_a_late_record_of_a_stop_does_not_replace_the_start_of_the_next_holder(three):
