@@ -27,7 +27,7 @@ def candidate(node: str, state: str = Status.WAITS) -> Candidate:
     return Candidate(node, int(node[-1]), state, 0)
 
 
-def test_a_unit_stays_where_it_is_unless_there_is_a_reason() -> None:
+def test_the_holder_is_chosen_unless_it_has_failed_is_drained_or_a_move_is_requested() -> None:
     one, two, three = map(candidate, NODES)
     failed = candidate("node1", "has failed (exit-code)")
     assert choose([], None, ()) is None
@@ -53,7 +53,7 @@ def test_the_next_host_takes_over_when_the_unit_fails(world: World) -> None:
     assert [each.node for each in world.queue()] == ["node2", "node3", "node1"]
 
 
-def test_the_others_learn_who_runs_the_unit_when_there_is_a_quorum_again(world: World) -> None:
+def test_a_new_holder_publishes_its_status_when_writes_work_again(world: World) -> None:
     world.can_write = False
     world["node1"].end("signal")
     world.run(20)
@@ -63,7 +63,7 @@ def test_the_others_learn_who_runs_the_unit_when_there_is_a_quorum_again(world: 
     assert world.states()["node2"] == Status.RUNS
 
 
-def test_a_stopped_service_gives_the_lock_back_after_the_unit_has_stopped(world: World) -> None:
+def test_an_exiting_agent_releases_the_lock_only_after_the_unit_has_stopped(world: World) -> None:
     world["node1"].stop_s = 40
     world["node1"].stop_elect()
     world.run(39)
@@ -159,14 +159,14 @@ def test_a_unit_keeps_the_lock_until_it_has_stopped_although_the_agent_is_killed
     assert world.running() == ["node2"]
 
 
-def test_a_lock_that_is_broken_stops_the_unit(world: World) -> None:
+def test_breaking_the_lock_stops_the_unit_and_causes_a_failover(world: World) -> None:
     world.lease("close", world.queue()[0].lease, "it hangs")
     world.run(2)
     assert world.running() == ["node2"]
     assert "stopping app.service: lost the lock: it hangs" in world["node1"].said
 
 
-def test_a_lock_may_have_been_taken_away_so_the_unit_is_killed_soon(world: World) -> None:
+def test_a_unit_that_does_not_stop_is_killed_soon_after_its_lock_is_broken(world: World) -> None:
     world["node1"].stop_s = 1000
     world.lease("close", world.queue()[0].lease, "its key was deleted")
     world.run(4)
@@ -175,7 +175,7 @@ def test_a_lock_may_have_been_taken_away_so_the_unit_is_killed_soon(world: World
     assert world.running() == ["node2"]
 
 
-def test_without_power_another_host_takes_over(world: World) -> None:
+def test_a_standby_takes_over_when_the_holder_loses_power(world: World) -> None:
     world["node1"].power_off()
     world.run(LEASE_S)
     assert world.running() == ["node2"]
@@ -188,7 +188,7 @@ def test_without_power_another_host_takes_over(world: World) -> None:
 # ---- when raftctl starts
 
 
-def test_a_unit_that_runs_already_goes_on_if_no_other_host_has_the_lock(make_world) -> None:
+def test_a_new_agent_keeps_a_running_unit_if_no_other_host_has_the_lock(make_world) -> None:
     world = make_world("node1")
     world["node1"].start()
     world.run(1)
@@ -216,7 +216,7 @@ def test_a_manually_started_unit_on_a_partitioned_host_is_stopped(world: World) 
     assert world.running() == ["node1"]
 
 
-def test_a_unit_that_runs_already_is_stopped_if_nobody_knows_who_has_the_lock(make_world) -> None:
+def test_a_new_agent_stops_a_running_unit_if_it_cannot_confirm_the_lock(make_world) -> None:
     world = make_world("node1")
     world["node1"].start()
     world["node1"].cut()
@@ -231,7 +231,7 @@ def test_a_unit_that_runs_already_is_stopped_if_nobody_knows_who_has_the_lock(ma
 # ---- administrators
 
 
-def test_a_unit_moves_to_the_node_that_is_wanted(world: World) -> None:
+def test_a_move_request_moves_the_unit_and_is_then_deleted(world: World) -> None:
     move_request(world, "node3")
     world.run(3)
     assert world.running() == ["node3"]
@@ -240,7 +240,7 @@ def test_a_unit_moves_to_the_node_that_is_wanted(world: World) -> None:
     assert world.running() == ["node3"]
 
 
-def test_a_wish_for_a_node_that_does_not_wait_is_forgotten(world: World) -> None:
+def test_a_move_request_for_a_node_without_an_agent_is_deleted(world: World) -> None:
     world["node3"].stop_elect()
     world.run(1)
     move_request(world, "node3")

@@ -35,7 +35,7 @@ def test_a_frozen_service_is_killed_and_moves(three, status, why):
     assert last_move(world) == ("node2", "node1", f"has failed (check: {why})")
 
 
-def test_failures_do_not_count_during_the_grace_time(three):
+def test_failed_checks_do_not_count_during_the_grace_period(three):
     world = three(check=CHECK)
     world["node2"].check_status = 1
     move_request(world, "node2")

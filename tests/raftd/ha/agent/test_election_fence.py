@@ -23,7 +23,7 @@ pytestmark = pytest.mark.long
 __all__ = ["make_world", "three"]
 
 
-def test_a_host_with_something_left_is_reset_before_the_next_one_starts(three):
+def test_a_host_that_cannot_stop_its_set_is_reset_before_a_standby_starts(three):
     world = three(FENCED)
     holder = world["node1"]
     assert report(world, "node1").fence == agents.FENCE_ON
@@ -55,7 +55,7 @@ def test_a_move_after_the_stop_of_a_watchdog_daemon_is_no_failover(three):
     assert (move.before, move.node, move.is_failover) == ("node1", "node2", False)
 
 
-def test_a_set_that_runs_already_goes_on_unfenced_until_its_next_lease(three):
+def test_a_running_set_that_enables_fencing_stays_unfenced_until_its_next_lease(three):
     world = three()
     holder = world["node1"]
     holder.settings = Settings(FENCED)

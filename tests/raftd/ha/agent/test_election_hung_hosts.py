@@ -52,7 +52,7 @@ def test_a_set_that_changes_while_the_disk_hangs_is_saved_afterwards(make_world)
 
 
 @pytest.mark.parametrize("is_forced", [False, True])
-def test_a_hold_begins_and_ends_on_disk_but_a_forced_stop_does_not_wait(three, is_forced):
+def test_a_hung_disk_delays_a_hold_and_its_end_but_not_a_forced_stop(three, is_forced):
     world = three()
     (holder := world["node1"]).hung.add("etc")
     hold(world, "node1")

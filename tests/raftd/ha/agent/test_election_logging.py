@@ -80,7 +80,7 @@ def test_a_partition_and_a_stopped_node_are_each_logged_once(three, name):
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_only_a_lasting_outage_is_logged_and_only_evidence_ends_it(seed):
+def test_only_a_lasting_outage_is_logged_and_local_reads_do_not_end_it(seed):
     chance, lines, now = random.Random(seed), [], 0.0
     calls = CallLog(SimpleNamespace(now=lambda: now, log=lines.append, debug=str))
 

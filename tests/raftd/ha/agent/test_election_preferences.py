@@ -19,7 +19,7 @@ pytestmark = pytest.mark.long
 __all__ = ["make_world", "three"]
 
 
-def test_the_rank_chooses_the_next_host_and_disturbs_no_running_set(three):
+def test_a_preference_chooses_the_next_holder_but_moves_no_running_set(three):
     world = three()
     prefer(world, "node3", "node1")
     world.run(4)
@@ -32,7 +32,7 @@ def test_the_rank_chooses_the_next_host_and_disturbs_no_running_set(three):
     assert (world.running(), world["node3"].starts) == (["node2"], 1)
 
 
-def test_a_better_host_does_not_interrupt_a_start(three):
+def test_a_new_preference_does_not_interrupt_a_start(three):
     world = three()
     world["node2"].start_s = 10
     world["node1"].end("signal")
@@ -42,7 +42,7 @@ def test_a_better_host_does_not_interrupt_a_start(three):
     assert (world.running(), world["node3"].starts) == (["node2"], 0)
 
 
-def test_after_a_power_cut_of_all_the_last_holder_comes_first(three):
+def test_the_last_holder_starts_the_set_after_a_power_cut_of_all_hosts(three):
     world = three()
     move_request(world, "node3")
     world.run(3)
@@ -57,7 +57,7 @@ def test_after_a_power_cut_of_all_the_last_holder_comes_first(three):
     assert [each.starts for each in world.machines.values()] == [1, 0, 2]
 
 
-def test_a_set_returns_when_the_better_host_has_been_fit_long_enough(three):
+def test_a_set_fails_back_when_the_preferred_host_has_been_eligible_long_enough(three):
     world = three()
     prefer(world, "node2", after_s=20)
     world.run(10)

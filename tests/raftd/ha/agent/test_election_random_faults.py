@@ -124,7 +124,7 @@ def test_planned_work_and_hanging_disks_never_interrupt_an_address(three, seed):
 
 
 @pytest.mark.parametrize("seed", seeds(3))
-def test_a_fence_keeps_its_promise_however_slow_the_agent_and_the_daemon_are(three, seed):
+def test_fencing_prevents_split_brain_however_slow_the_agent_and_the_daemon_are(three, seed):
     """Processes that cannot be killed stay, and each step of the two may take up to 40 s."""
     chance = random.Random(seed)
     world = three(FENCED)

@@ -42,7 +42,7 @@ def test_the_settings_of_an_enabled_but_stopped_agent_are_in_use(three, tmp_path
     assert report(world, "node1").unused_files == ("typo.toml",)
 
 
-def test_a_standby_that_cannot_start_says_so_until_it_is_repaired(three):
+def test_a_standby_that_cannot_start_reports_why_until_it_is_repaired(three):
     world = three()
     world["node2"].has_program = False
     world["node3"].load, world["node3"].files.reloads = "masked", 2
@@ -61,7 +61,7 @@ def test_a_standby_that_cannot_start_says_so_until_it_is_repaired(three):
 
 
 @pytest.mark.parametrize("seed", seeds(2))
-def test_a_holder_reports_what_does_not_run_and_what_could_not_start_again(three, seed):
+def test_a_holder_reports_unstarted_units_and_blockers_of_the_next_start(three, seed):
     world, chance = three(), random.Random(seed)
     holder = world["node2"]
     holder.needs_address, holder.files.reloads = False, 2
@@ -120,7 +120,7 @@ def test_each_phase_is_reported_and_a_crash_loop_is_one_restart(three):
     assert (report(world, "node2").phase, world.get(f"{HOLDERS}{UNIT}")) == ("starting", b"node2")
 
 
-def test_a_holder_goes_on_and_a_standby_queues_again_after_their_disks_have_stalled(three):
+def test_a_stalled_node_disk_stops_no_set_and_the_queue_recovers_afterwards(three):
     world = three()
     for node in ("node1", "node2"):
         host = world.nodes.cluster[node]

@@ -59,7 +59,7 @@ def test_hosts_that_elect_different_units_with_one_address_exclude_each_other(ma
     assert world.running() == ["node2"]
 
 
-def test_only_the_holder_lets_units_start_and_not_while_it_stops_them(three):
+def test_the_start_guard_is_open_only_on_the_holder_and_closes_before_the_stop(three):
     world = three()
     assert [world[node].files.permits() for node in NODES] == [True, False, False]
     world["node1"].stop_s = 10
@@ -69,7 +69,7 @@ def test_only_the_holder_lets_units_start_and_not_while_it_stops_them(three):
 
 
 @pytest.mark.parametrize("margins", [USUAL, FAST, SLOW])
-def test_a_set_has_its_stop_time_and_is_gone_before_until_even_if_its_check_hangs(three, margins):
+def test_a_set_gets_its_stop_time_and_is_killed_in_time_even_if_its_check_hangs(three, margins):
     world = three(margins, CHECK._replace(timeout_s=1000))
     holder = world["node1"]
     holder.stop_s, holder.check_status = 1000, None
@@ -92,7 +92,7 @@ def test_a_planned_stop_may_take_longer_than_the_ttl(three):
     assert (world.running(), world["node1"].result) == (["node2"], "success")
 
 
-def test_after_an_outage_of_the_switch_nobody_waits_for_old_leases(three):
+def test_after_a_total_network_outage_the_set_does_not_wait_for_old_leases(three):
     world = three()
     for node in NODES:
         world[node].cut()
@@ -104,7 +104,7 @@ def test_after_an_outage_of_the_switch_nobody_waits_for_old_leases(three):
     assert gap(world) < 3
 
 
-def test_a_refusing_agent_stops_its_unit(make_world):
+def test_an_agent_that_refuses_an_enabled_unit_stops_it(make_world):
     world = make_world("node1")
     world["node1"].file_state = "enabled"
     world["node1"].start()
@@ -114,7 +114,7 @@ def test_a_refusing_agent_stops_its_unit(make_world):
     assert world.running() == []
 
 
-def test_a_holder_is_looked_after_although_somebody_has_enabled_its_unit(three):
+def test_a_new_agent_on_the_holder_keeps_a_unit_that_was_enabled_and_warns(three):
     world = three()
     world["node1"].file_state = "enabled"
     world["node1"].kill_elect()

@@ -24,7 +24,7 @@ def set_faults(machine, is_faulty):
     machine.is_filtered, machine.local_data = is_faulty, ["/var/lib/app"] * is_faulty
 
 
-def test_faults_are_reported_and_stay_with_their_holder(three):
+def test_local_data_and_unreachable_addresses_are_reported_until_the_set_moves(three):
     world = three()
     set_faults(world["node1"], True)
     world.run(30)
@@ -53,7 +53,7 @@ def test_lasting_changes_are_reported_within_a_minute_and_brief_ones_never(three
 
 
 @pytest.mark.long
-def test_a_held_set_need_not_respond(three):
+def test_an_address_in_maintenance_mode_is_not_reported_as_unreachable(three):
     world = three()
     hold(world, "node1")
     world["node1"].is_filtered = True

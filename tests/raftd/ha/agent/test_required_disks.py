@@ -96,7 +96,7 @@ def test_a_host_without_the_disk_is_no_last_resort(three):
     assert not world.running()
 
 
-def test_a_holder_that_loses_the_dependency_runs_on_and_later_releases_the_disk(three, disk):
+def test_a_holder_that_loses_the_dependency_continues_and_later_releases_the_disk(three, disk):
     world = three()
     edit(disk, world["node1"])
     world.run(3)

@@ -13,7 +13,7 @@ from raftd.ha.local.turns import MOVE, MOVE_S, RELOAD, Turns
 from raftd.workloads.keys import DRAINED, HOLDS, MOVES
 
 
-def test_one_agent_has_a_turn_and_a_slow_move_loses_it(tmp_path):
+def test_only_one_agent_has_a_turn_and_the_turn_of_a_slow_move_expires(tmp_path):
     first, second = Turns(tmp_path), Turns(tmp_path)
     assert (first.take(MOVE), second.take(MOVE), second.take(RELOAD)) == (True, False, True)
     first.expire(100)
@@ -88,7 +88,7 @@ def test_only_agents_from_before_the_installation_can_be_of_the_first_release(tm
         (b"HTTP/1.1 \xb2\r\n", "not HTTP"),
     ],
 )
-def test_the_status_of_an_http_response(response, expected):
+def test_the_http_probe_reads_the_final_status_and_rejects_other_responses(response, expected):
     if isinstance(expected, int):
         assert probes._status(io.BytesIO(response)) == expected
     else:
