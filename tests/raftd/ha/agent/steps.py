@@ -9,21 +9,9 @@ import pytest
 from raftd.ha.base.margins import Margins
 from raftd.ha.local.settings import CheckSettings, Settings
 from raftd.workloads import agents, preferences, services
-from raftd.workloads.keys import (
-    HOLDS,
-    MOVES,
-    PREFERENCES,
-    SERVICES,
-    report_of,
-)
+from raftd.workloads.keys import HOLDS, MOVES, PREFERENCES, SERVICES, report_of
 from raftd.workloads.preferences import Preference
-from raftd.workloads.services import (
-    ASKED,
-    RESUMING,
-    SAVED,
-    Hold,
-    Move,
-)
+from raftd.workloads.services import ASKED, RESUMING, SAVED, Hold, Move
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, World
 from tests.raftd.ha.agent.elections_nodes import NODES
