@@ -48,6 +48,7 @@ class Store:
     def txn(self, asked: Parameters) -> Parameters:
         (put,) = asked["then"]
         assert put["put"] == base64("raftd/jobs/backup")
+        assert all(compare["key"] == put["put"] for compare in asked["compare"])
         exists = bool(self.events) and self.events[0]["value"] is not None
         unchanged = {"key": put["put"], "modified": self.events[0]["revision"] if exists else 0}
         succeeded = all(compare == unchanged for compare in asked["compare"])
