@@ -20,6 +20,7 @@ from raftd.workloads import agents, services
 from raftd.workloads.keys import SERVICES
 
 MAX_GRACE_S = 900.0
+"""The longest default grace period, which is the time that a start gets to pass the check."""
 
 
 class Record(NamedTuple):

@@ -16,7 +16,7 @@ from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 
 BLOCKED_S = 3.0
-"""If the check is not required, a host that cannot start passes the lock on after this time."""
+"""After this time, a host that cannot start looks for a standby that could run the set instead."""
 
 
 class Clearance:

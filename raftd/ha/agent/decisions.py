@@ -45,9 +45,11 @@ def decide_start(
 
 
 class Placement(NamedTuple):
-    """The part of the store that determines which host should run the set."""
+    """The part of the store from which the holder determines which host should run the set."""
 
     candidates: Sequence[Candidate]
+    """The queue, beginning with the holder. It is not read, and is empty, if nothing could move the
+    set away from this host."""
     request: Item | None
     """The pending move request, whose value is a node. A request for failback has a lease."""
     drained: Collection[str]

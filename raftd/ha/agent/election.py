@@ -339,8 +339,9 @@ class Election:
         """Stop the set, record the reason, and only then release the lock."""
         why = self._interrupt
         self._host.report_status(str(why))
-        if why.event is Event.TERMINATED:
+        if why.event is Event.TERMINATED:  # The set can keep serving during these calls.
             self._skip_unreachable_standbys()
+        # Without this limit, the set is killed only if the lease is about to expire.
         kill_after_s = self._tenure.margins.stop_time_s if why.event in URGENT else math.inf
         self._agent.stop(kill_after_s)
         self._holder.record(why)

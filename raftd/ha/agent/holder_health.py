@@ -40,7 +40,9 @@ class HolderHealth:
 
     @property
     def pending_failure(self) -> str:
-        """A failed check, while systemd has not reported whether the set is restarting."""
+        """A failed check, while systemd has not reported whether the set is restarting.
+
+        Failed probes do not count during a grace period, which `Check.reset` begins."""
         is_pending = self.failure and not self._is_tolerated
         return f"{self.failure}, and its failover waits for systemd" if is_pending else ""
 
@@ -80,9 +82,12 @@ class HolderHealth:
         return check.has_passed or self._is_tolerated
 
     def _begin_grace_if_due(self, check: Check, *, has_changed: bool) -> None:
-        """Begin a grace period if the check has not run yet, or if the set is restarting."""
+        """Begin a grace period if the check has not run yet, or if the set is restarting.
+
+        Failed probes do not count during a grace period, which `Check.reset` begins."""
         runner = self._agent.runner
         if not check.state.began_at:
+            # While systemd is starting a unit, the time at which the set came up is not yet known.
             has_pending_job = any(unit.state_with_job for unit in runner.needed)
             if not has_pending_job:
                 check.reset(runner.active_at)

@@ -28,6 +28,7 @@ class MemberAddresses:
         self._resolved: dict[str, list[str]] = {}
         """The IP addresses of each host name. Only a name without any is looked up again."""
         self._read_at = 0.0
+        """When the addresses are next read."""
 
     def conflicts(self, ips: Sequence[str], wait: Wait, *, has_lock: bool) -> list[str]:
         """Return a message for each of these floating addresses that belongs to a member.

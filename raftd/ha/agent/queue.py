@@ -108,6 +108,8 @@ class Queue:
 
     def join(self, state: str, lease: int | None, margins: Margins) -> QueuePlace:
         """Join the queue with a new lease, or resume `lease` if this host already has one."""
+        # The default times are not sent, because a node of raftd 0.1 does not know the parameters.
+        # `only_addresses` describes the set and is not a time, so the comparison ignores it.
         is_default = margins._replace(only_addresses=False) == Margins()
         ttl_s = None if is_default else margins.ttl_s
         return self._join(state, lease, ttl_s, margins.term_s)
@@ -258,6 +260,7 @@ class Queue:
 
     def publish_status(self, place: QueuePlace, state: str) -> None:
         """Publish this host's status. An unchanged status is not written, so it keeps its time."""
+        # A write that has failed may still take effect, so the stored status then proves nothing.
         if place.is_state_in_doubt or self.own(place).state != state:
             place.is_state_in_doubt = True
             # The write must not put this host back into the queue if its key has been deleted.

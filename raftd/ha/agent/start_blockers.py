@@ -318,6 +318,7 @@ def _commands_in(properties: str) -> list[_Command]:
 
 def _required_programs(properties: str) -> list[str]:
     """Return the programs that must exist on this host for a service to start."""
+    # systemd prints a property that is not set as NAME=, without a value.
     if re.search(rf"^({'|'.join(_OTHER_FILES)})=.", properties, re.MULTILINE):
         return []
     return [command.path for command in _commands_in(properties) if not command.may_fail]

@@ -5,6 +5,8 @@ call and no pause of the agent lasts beyond the time to stop or to kill the set.
 watchdog daemon also knows `until`, and lets the host be reset unless `stopped` is called in time.
 
 tenure_states.py has the states and their transitions. This module performs the IO for them.
+The set gets SIGTERM `margins.term_s` before `until`, and SIGKILL `margins.kill_s` before it. A hold
+is the record of maintenance mode, which suspends the deadline.
 """
 
 from __future__ import annotations
@@ -218,7 +220,9 @@ class Tenure:
     # ---- the set
 
     def open_guard(self) -> None:
-        """Let the set's units start. This host has all their locks, or a hold."""
+        """Save the permit, without which the start guard keeps systemd from starting the set.
+
+        The caller must have the locks of all units, or the set must be in maintenance mode."""
         assert self.place is not None
         self.until = self.place.until
         self._apply(Change.PERMITTED)

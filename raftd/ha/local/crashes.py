@@ -111,6 +111,7 @@ class JournalQuery:
 
     def __call__(self) -> None:
         """Replace this child process with journalctl, for the last `since_s` seconds."""
+        # journalctl requires a match for each field, and accepts any of the values given for it.
         words = [
             "journalctl",
             "--quiet",

@@ -293,9 +293,9 @@ class Host:
         return ""
 
     def remove_address(self, unit: str, group: str) -> bool:
-        """Remove an address without systemd, and return whether it is gone. An address would
-        outlive its process if that were only killed."""
-        # The address process must exit first, or it would add the address again.
+        """Remove an address without systemd, and return whether it is gone. SIGKILL would not
+        be enough, because the address would outlive the process that maintains it."""
+        # The signal comes first, because a process that keeps running would add the address again.
         _signal(self.processes(group), signal.SIGTERM)
         try:
             withdraw(unescaped(unit.removeprefix(ADDRESS)))

@@ -202,7 +202,8 @@ class Runner(SetState):
         """Return the addresses and replicated disks that were removed from the unit's file but
         are still running. No other host can use them until they have stopped here.
 
-        `members` is the newly discovered set, and `self.members` is still the previous one."""
+        `members` is the newly discovered set, and `self.members` is still the previous one. A unit
+        that has moved to one of this host's `others` is omitted: that set manages it."""
         in_a_set = {member.name for member in members}
         for other_members in others.values():
             in_a_set.update(member.name for member in other_members)

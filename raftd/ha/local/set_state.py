@@ -121,7 +121,10 @@ class SetState:
         return bool(self._host.processes(group) or self._host.escaped(name, group))
 
     def is_empty(self, name: str) -> bool:
-        """Return True only if the member certainly has no processes."""
+        """Return True only if the member has no processes, and False if that cannot be determined.
+
+        Call this for a unit that systemd has reported as active. Only then is its control group
+        known, instead of derived from its slice."""
         return self._host.is_empty(name, self.units[name].group)
 
     def was_started(self) -> bool:

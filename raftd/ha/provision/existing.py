@@ -23,7 +23,8 @@ _NOT_BY_HAND = ("/lib/", "/usr/lib/", "/run/")
 
 def local_unit(word: str, *, accepts_member: bool = False) -> str | None:
     """Return the elected unit of this host that the argument `word` means, or None if there is
-    none. The word is an address, or a unit's name with or without its suffix.
+    none. The word is an address, or a unit's name with or without its suffix. The name of a
+    raftd-address@ service counts as an address. A unit with only leftover files also matches.
 
     If the word means another member of a set, return that set's elected unit if `accepts_member`,
     and otherwise raise Failure. An ambiguous word also raises Failure."""
@@ -98,7 +99,8 @@ def changed(word: str, added: Sequence[str], removed: Sequence[str]) -> Request:
     """Return the request for the existing setup of the set that `word` means, with other addresses.
 
     `added` are the names of raftd-address@ services. Each replaces any unit with the same IP
-    address. `removed` are addresses as the user has typed them."""
+    address. `removed` are addresses as the user has typed them. The result keeps their IP
+    addresses, so that the plan can refuse to drop any other address."""
     name = local_unit(word, accepts_member=True)
     if name is None or name not in Files(name).elected():
         message = f"{word} is not set up on this host: use `raftctl units add`"
@@ -111,6 +113,7 @@ def changed(word: str, added: Sequence[str], removed: Sequence[str]) -> Request:
         raise Failure(message, ExitCode.USAGE)
     changed_ips = removed_ips.union(added_ips)
     kept = [unit for unit in present.addresses if ip_of(unit) not in changed_ips]
+    # An address that is itself the elected unit needs no dependency, so adding it changes nothing.
     addresses = tuple(sorted({*kept, *added} - {name}))
 
     elected_ip = ip_of(name)  # empty unless the elected unit is itself an address

@@ -80,7 +80,8 @@ class Membership(NamedTuple):
 
 
 def agent_unit(name: str) -> str:
-    """Return the full name of the agent's service for the elected unit `name`."""
+    """Return the full name of the agent's service for the elected unit `name`, such as
+    raftd-elect@nginx.service or raftd-elect@web.target.service."""
     return f"{AGENT}{name.removesuffix('.service')}.service"
 
 

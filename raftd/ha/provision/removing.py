@@ -68,12 +68,14 @@ class Removal:
         taken: set[str] = set()
         for other_set in self._files.other_sets().values():
             taken.update(member.name for member in other_set)
+        # The discovery includes another set's unit if this set starts it too.
         members = discover(graph, name, taken)
         self._members = [member.name for member in members if member.name not in taken]
         """The units of the set that belong to no other set of this host."""
-        self._needed_by_other_sets = graph.pulled(taken, ())
+        self._needed_by_other_sets = graph.pulled(taken, through=())
 
         self.deletes = list(self._own.found())
+        """The files that `raftctl units add` has generated, and that nobody has edited."""
         paths = (self._own.settings, self._own.drop_in(name))
         self.kept = [path for path in paths if self._own.is_foreign(path)]
         """The files that an administrator has written or edited."""
