@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from raftd.ha.cluster.responses import Item
 
 _Encoder = Callable[[str, str], str]
-"""Encodes a word of the command line for the socket. The second argument names it in errors."""
+"""Encodes a word of the command line for the socket. The second argument labels it in errors."""
 
 _NOTES = """FILE is a JSON object with the lists "compare", "then" and "otherwise". The
 format is that of io.raftd.KV.Txn, with text instead of base64:

@@ -161,7 +161,7 @@ class Tenure:
             if not self.has_lock and self.place.wait_for_lock(0):
                 self._apply(Change.GRANTED)
         except LeaseLost as lost:
-            # The lease has ended, although the deadline of its last renewal has not passed.
+            # The lease expired or was revoked before the deadline of its last renewal.
             has_ended_early = self.place.until <= self._host.now() < self.until
             was_broken = has_ended_early and lost.reason != EXPIRED
             if self.may_be_running:  # if the lock was taken away, another host may get it soon

@@ -15,7 +15,7 @@ AGENT = "raftd-elect@app.service"
 
 @pytest.mark.parametrize("seed", range(40))
 def test_a_shutdown_never_deadlocks_and_stops_the_members_in_their_order(seed):
-    """systemd stops a unit when all that come after it have stopped. The agent ends last."""
+    """systemd stops a unit when all that come after it have stopped. The agent exits last."""
     chance = random.Random(seed)
     order = [*(f"{each}.service" for each in range(9)), AGENT]
     chance.shuffle(order)
