@@ -60,3 +60,17 @@ def test_no_module_imports_a_test_module():
         matches = dotted_name.findall(source) + from_package.findall(source)
         imports += [f"{file.relative_to(REPOSITORY)}: {match}" for match in matches]
     assert not imports, "\n".join(imports)
+
+
+def test_deferred_imports_of_test_code_name_what_exists():
+    """An import inside a function fails only when it runs, and mypy does not check the tests."""
+    deferred = re.compile(r"^ +from (tests[\w.]*) import (\w+(?:, \w+)*)", re.MULTILINE)
+    imports = set()
+    for file in (REPOSITORY / "tests").rglob("*.py"):
+        imports.update(deferred.findall(file.read_text()))
+    assert imports
+    for module, names in sorted(imports):
+        for name in names.split(", "):
+            # Like the import statement, this also loads a submodule of that name.
+            imported = __import__(module, fromlist=[name])
+            assert hasattr(imported, name), f"{module} has no {name}"

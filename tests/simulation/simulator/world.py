@@ -234,7 +234,7 @@ class World:
         if plan.clone:
             await self._clone_one()
         if plan.holders:
-            from tests.simulation import holders  # noqa: PLC0415 - it imports this
+            from tests.simulation.scenarios import holders  # noqa: PLC0415 - it imports this
 
             await holders.check(self)
 
