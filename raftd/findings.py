@@ -1,21 +1,54 @@
 """Findings: problems that raftd has diagnosed, each with its cause and the next command to run.
 
-raftd.node.diagnosis reports the findings about members, and raftd.api.diagnosis reports those about
-services, disks, jobs and reboots. docs/reference/findings.md explains each code.
+A component of a node supplies what it has observed as `Fact` values. Plain functions create the
+findings: raftd.node.diagnosis those about members, and raftd.api.diagnosis those about services,
+disks, jobs and reboots. `ordered` then prepares the list for a status.
+
+raftd.workloads.finding_codes defines each code, and docs/reference/findings.md explains it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 import msgspec
+from msgspec.structs import replace
 
-from raftd.workloads.finding_codes import CODES, CRITICAL, WARNING
+from raftd.workloads.finding_codes import CODES, CRITICAL, WARNING, Blocks, Subject, kind_of
 
-__all__ = ["CLUSTER", "CODES", "CRITICAL", "WARNING", "Finding", "finding", "ordered"]
+__all__ = [
+    "CLUSTER",
+    "CODES",
+    "CRITICAL",
+    "WARNING",
+    "Fact",
+    "Facts",
+    "Finding",
+    "by_host",
+    "finding",
+    "ordered",
+]
 
 CLUSTER = "cluster"
 """The subject of a finding that is not about one member, unit or job."""
+_RANKS = {code: rank for rank, code in enumerate(CODES)}
+
+
+class Fact(msgspec.Struct, frozen=True):
+    """A problem that a component of this node has observed. The fields are those of `Finding`."""
+
+    code: str
+    cause: str
+    command: str | None = None
+    """None suggests reading this node's journal."""
+    subject: str | None = None
+    """None stands for this node."""
+    host: str | None = None
+    """None stands for this node."""
+
+
+Facts = Callable[[], Iterable[Fact]]
+"""Returns a component's current facts, without waiting or accessing a file."""
 
 
 class Finding(msgspec.Struct, frozen=True):
@@ -32,25 +65,60 @@ class Finding(msgspec.Struct, frozen=True):
     """Whether the host of the node that was asked must not reboot."""
     muted: bool = False
     """Whether an administrator has accepted this warning. No safety decision may depend on it."""
+    involved: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    """The members for `Blocks.INVOLVED_HOSTS`. `ordered` evaluates and removes this field."""
 
 
 def finding(
-    code: str, subject: str, cause: str, command: str, on: str | None = None, *, blocks: bool = True
+    code: str,
+    subject: str,
+    cause: str,
+    command: str,
+    on: str | None = None,
+    *,
+    involved: Iterable[str] = (),
 ) -> Finding:
-    """Create a finding with the severity of its code. `on` is the host for the command.
-
-    Pass `blocks=False` if the queried node's host may reboot although the code blocks reboots."""
+    """Create a finding with the properties of its code. `on` is the host for the command."""
     kind = CODES[code]
-    return Finding(code, kind.severity, subject, cause, command, on, blocks and kind.blocks_reboot)
+    # A member of 0.6.0 uses this value as it arrives, so it must be right for any host.
+    blocks_reboot = kind.blocks is Blocks.ALL_HOSTS
+    return Finding(
+        code, kind.severity, subject, cause, command, on, blocks_reboot, involved=tuple(involved)
+    )
 
 
-def ordered(findings: Iterable[Finding]) -> tuple[Finding, ...]:
-    """Return the critical findings first, and otherwise in the order of CODES. Only the first one
-    for each code and subject is kept."""
-    ranks = {code: rank for rank, code in enumerate(CODES)}
-    first: dict[tuple[int, str], Finding] = {}
-    for candidate in findings:
-        rank = ranks.get(candidate.code, len(ranks))  # a newer member may report an unknown code
-        first.setdefault((rank, candidate.subject), candidate)
-    by_rank = [first[key] for key in sorted(first)]
-    return tuple(sorted(by_rank, key=lambda kept: kept.severity != CRITICAL))
+def by_host(problems: Iterable[tuple[str, str]]) -> str:
+    """Describe pairs of a host and its problem, as in "on a, b: one problem; on c: another"."""
+    hosts: dict[str, list[str]] = {}
+    for host, problem in problems:
+        hosts.setdefault(problem, []).append(host)
+    return "; ".join(f"on {', '.join(names)}: {problem}" for problem, names in hosts.items())
+
+
+def ordered(findings: Iterable[Finding], node: str) -> tuple[Finding, ...]:
+    """Return one finding for each code and subject, for the status of `node`.
+
+    The critical findings come first. The order is otherwise that of CODES."""
+    causes: dict[tuple[str, str], list[Finding]] = {}
+    for reported in findings:
+        blocks_reboot = reported.blocks_reboot or _blocks_reboot(reported, node)
+        cause = replace(reported, blocks_reboot=blocks_reboot, involved=msgspec.UNSET)
+        causes.setdefault((cause.code, cause.subject), []).append(cause)
+    kept = [max(group, key=lambda cause: cause.blocks_reboot) for group in causes.values()]
+    return tuple(sorted(kept, key=_position))
+
+
+def _blocks_reboot(reported: Finding, node: str) -> bool:
+    """Return whether a finding blocks a reboot of the host of `node`."""
+    kind = kind_of(reported.code)
+    is_subject = Subject.MEMBER in kind.subject and reported.subject == node
+    if kind.blocks is Blocks.INVOLVED_HOSTS:
+        return is_subject or node in (reported.involved or ())
+    if kind.blocks is Blocks.OTHER_HOSTS:
+        return not is_subject
+    return kind.blocks is Blocks.ALL_HOSTS
+
+
+def _position(listed: Finding) -> tuple[bool, int, str]:
+    rank = _RANKS.get(listed.code, len(_RANKS))  # a newer member may report an unknown code
+    return listed.severity != CRITICAL, rank, listed.subject

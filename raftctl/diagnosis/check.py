@@ -56,7 +56,7 @@ def state_of(found: list[Finding]) -> State:
 
     A node that is not ready has not examined the services and may miss a critical finding, so its
     state is UNKNOWN at best."""
-    if any(each["severity"] == findings.CRITICAL for each in found):
+    if any(findings.is_critical(each) for each in found):
         return State.CRITICAL
     if any(each["code"] == "not-ready" for each in found):
         return State.UNKNOWN

@@ -19,7 +19,7 @@ from raftd.client.discovery import VARIABLE
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster.findings import CRITICAL, WARNING, make
+from raftd.ha.cluster.findings import make
 from raftd.ha.cluster.session import Session
 from raftd.ha.systemd import services
 
@@ -56,11 +56,11 @@ def examine(file: Path, failure: Failure) -> Iterator[Finding]:
         state = services.state(unit) if file.parent == SYSTEM_DIRECTORY else ""
         result = services.state(unit, "Result") if state == "failed" else ""
     except Failure as problem:
-        yield make("not-checked", WARNING, name, str(problem), f"systemctl status {quote(unit)}")
+        yield make("not-checked", name, str(problem), f"systemctl status {quote(unit)}")
         state, result = _UNKNOWN, ""
     if failure.code == ExitCode.NO_QUORUM or state == "active":
         cause = f"the process exists, but is frozen, overloaded or blocked on disk I/O: {failure}"
-        yield make("node-silent", CRITICAL, name, cause, f"systemctl restart {quote(unit)}")
+        yield make("node-silent", name, cause, f"systemctl restart {quote(unit)}")
         return
     # Reading the data directory locks it, which would make a concurrent start fail.
     yield from _files(name, file, reads_data=state not in {"activating", "deactivating", _UNKNOWN})
@@ -75,19 +75,17 @@ def examine(file: Path, failure: Failure) -> Iterator[Finding]:
             cause += f"; last log line: {line}"
     else:
         cause, command = "the node is not running", f"raftd run --config {quote(str(file))}"
-    yield make("node-down", CRITICAL, name, cause, command)
+    yield make("node-down", name, cause, command)
 
 
 def _files(name: str, file: Path, *, reads_data: bool) -> Iterator[Finding]:
     try:
         if file.parent == SYSTEM_DIRECTORY and os.geteuid() != 0:
-            yield make(
-                "not-checked", WARNING, name, "only root can check its files", "sudo raftctl doctor"
-            )
+            yield make("not-checked", name, "only root can check its files", "sudo raftctl doctor")
             return
         status, shown, error = _raftd("check-config", file)
         if status:
-            yield make("config-invalid", CRITICAL, name, error, f"editor {quote(str(file))}")
+            yield make("config-invalid", name, error, f"editor {quote(str(file))}")
             return
         rows = (line.partition(" ") for line in shown.splitlines())
         settings = {key: value.strip() for key, _, value in rows}
@@ -99,25 +97,25 @@ def _files(name: str, file: Path, *, reads_data: bool) -> Iterator[Finding]:
                 f" `raftctl members remove {name}` and `raftctl members add {name} {place}` on"
                 " another member, and `raftd join` here"
             )
-            yield make("data-lost", CRITICAL, name, cause, f"ls -la {quote(str(directory))}")
+            yield make("data-lost", name, cause, f"ls -la {quote(str(directory))}")
         elif directory.exists():
             yield from _data(name, directory, reads_data=reads_data)
     except (OSError, subprocess.TimeoutExpired) as problem:
         cause = f"its files could not be checked: {problem}"
-        yield make("not-checked", WARNING, name, cause, f"raftd check-config {quote(str(file))}")
+        yield make("not-checked", name, cause, f"raftd check-config {quote(str(file))}")
 
 
 def _data(name: str, directory: Path, *, reads_data: bool) -> Iterator[Finding]:
     path = quote(str(directory))
     if (free := shutil.disk_usage(directory).free) < _FULL_BYTES:
         cause = f"its disk has only {formats.size(free)} free"
-        yield make("disk-full", WARNING, name, cause, f"df -h {path}")
+        yield make("disk-full", name, cause, f"df -h {path}")
     if reads_data and any(directory.iterdir()):
         status, _, error = _raftd("inspect", directory)
         if status == os.EX_DATAERR:
-            yield make("data-damaged", CRITICAL, name, error, f"raftd inspect {path}")
+            yield make("data-damaged", name, error, f"raftd inspect {path}")
         elif status:
-            yield make("not-checked", WARNING, name, error, f"raftd inspect {path}")
+            yield make("not-checked", name, error, f"raftd inspect {path}")
 
 
 def _raftd(command: str, path: Path) -> tuple[int, str, str]:

@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING
 from raftctl.output import table
 from raftctl.output.table import Paint
 from raftd.ha.base.text import clean
-from raftd.ha.cluster.findings import CRITICAL, is_muted
+from raftd.ha.cluster.findings import is_critical, is_muted
 
 if TYPE_CHECKING:
     from raftd.ha.cluster.responses import Finding
 
 
 def look(finding: Finding) -> str:
-    return "bad" if finding["severity"] == CRITICAL else "faint" if is_muted(finding) else "strong"
+    return "bad" if is_critical(finding) else "faint" if is_muted(finding) else "strong"
 
 
 def mark(finding: Finding) -> str:

@@ -7,7 +7,6 @@ fails with an exception from raftd.errors. Each listener has its own `Budget` (b
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
 from pathlib import Path
 from random import SystemRandom
 
@@ -15,7 +14,6 @@ from raftd.api.admin.cluster import Cluster
 from raftd.api.admin.exports import Exports
 from raftd.api.admin.keys import MemberKeys
 from raftd.api.admin.members import Members
-from raftd.api.auth import bundle
 from raftd.api.auth.clients import Clients
 from raftd.api.diagnosis.health import ClusterHealth
 from raftd.api.kv.endpoints import Endpoints
@@ -53,9 +51,7 @@ class Api:
         self.exports = Exports(node)
         self.clients = Clients(node, self.store, self.endpoints, peers_ca)
         self.cluster = Cluster(node, reload)
-        self.health = ClusterHealth(
-            node, self.store, self.locks, partial(bundle.findings, self.store, self.endpoints)
-        )
+        self.health = ClusterHealth(node, self.store, self.locks, self.endpoints)
         self.metrics = Metrics(node, self.health, self.watches)
         self.members = Members(node)
         self.keys = MemberKeys(node)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import os
 import stat
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from raftd.api.api import Api
 from raftd.api.auth.bundle import authorities
 from raftd.api.auth.publishing import TIMEOUT
 from raftd.errors import CallFailed
+from raftd.findings import Fact
 from raftd.node.node import Node
 from raftd.storage.files import REAL_FILES
 
@@ -32,7 +34,7 @@ class BundleFile:
         self._path = Path(public, f"{node.name}.pem") if public else private
         self._error: str | None = None
         self._hung_at = float("inf")
-        node.warnings.append(lambda: {"bundle-file": self._warning()})
+        node.examination.add_source(self._facts)
 
     async def keep(self, api: Api, has_port: bool) -> None:
         """Update the file until cancelled."""
@@ -47,6 +49,10 @@ class BundleFile:
                 log.log(level, "%s", self._warning())
             self._hung_at = float("inf")
             await trio.sleep(POLL_S if has_port else POLL_WITHOUT_PORT_S)
+
+    def _facts(self) -> Iterator[Fact]:
+        if cause := self._warning():
+            yield Fact("bundle-file", cause)
 
     def _warning(self) -> str | None:
         why = "the disk does not respond" if trio.current_time() > self._hung_at else self._error

@@ -163,12 +163,12 @@ async def _run(
             rng=random.SystemRandom(),
             addresses=config.members,
             state_trace=_state_trace(config),
-            warnings=transport.warnings,
+            network_facts=transport.facts,
             keys=keys,
         )
         record.start(node)
         rehearsal = Rehearsal(config, node, store, transport)
-        node.examination.rehearse = rehearsal.findings
+        node.examination.add_source(rehearsal.facts, rehearsal.refresh)
         background.WRITER.has_sessions = lambda: node.applier.has_sessions
         manager = ServiceManager(scheduler)
         reload = Reload(scheduler, config, manager, transport)

@@ -1,4 +1,4 @@
-"""`findings`: reports the data files that a running node has lost, or could not open again.
+"""`facts`: reports the data files that a running node has lost, or could not open again.
 
 Call it in a thread. It opens neither the log nor the state.
 """
@@ -13,7 +13,7 @@ from shlex import quote
 from raftd.config import credentials
 from raftd.config.config import Config
 from raftd.daemon import next_start
-from raftd.findings import Finding, finding
+from raftd.findings import Fact
 from raftd.node.keys.keyring import KeyStore
 from raftd.state_machine import errors
 from raftd.state_machine.sqlite import SqliteState
@@ -28,10 +28,10 @@ _DIRECTORIES = ("", "wal", "snapshots", "state", "sessions")
 _RUNBOOK = 'follow "Data files were deleted" in troubleshooting/runbooks.md in raftd\'s manual'
 
 
-def findings(
+def facts(
     config: Config, disk: Disk, state: SqliteState, keys: KeyStore, is_serving: bool = True
-) -> Iterator[Finding]:
-    """Yield a finding for the most serious problem with the data files, if there is one.
+) -> Iterator[Fact]:
+    """Yield a fact for the most serious problem with the data files, if there is one.
 
     Raises OSError or StorageError if the result is unknown."""
     name = config.name
@@ -52,21 +52,21 @@ def findings(
             f"the running node has lost data files ({lost[0]}{more}). Do not stop the node, because"
             f" it may have the last copy. Save a backup, and then {_RUNBOOK}"
         )
-        yield finding("data-deleted", name, cause, "raftctl snapshot save ~/raftd-rescue", name)
+        yield Fact("data-deleted", cause, "raftctl snapshot save ~/raftd-rescue")
     elif denied is not None:
-        yield _denied(name, disk.path, denied)
+        yield _denied(disk.path, denied)
     elif (file := state.lost_file()) is not None:
         cause = f"{file} was deleted or replaced. The log is intact, so a restart rebuilds the file"
-        yield finding("data-deleted", name, cause, f"systemctl restart raftd@{name}", name)
+        yield Fact("data-deleted", cause, f"systemctl restart raftd@{name}")
     elif has_authority and authority.exists():
         for why in losses.of_document(
             authority, lambda: document.read(REAL_FILES, authority, _AUTHORITY, dict)
         ):
             advice = "Delete it, restart the node, and give the clients `raftctl clients ca` again"
-            yield next_start.fails(name, f"{why}. {advice}", f"rm {quote(str(authority))}")
+            yield next_start.fails(f"{why}. {advice}", f"rm {quote(str(authority))}")
     elif has_authority and is_serving:
         why = f"{authority} is missing, so etcd clients will need a new CA bundle afterwards"
-        yield next_start.unknown(name, why, "raftctl restart")
+        yield next_start.unknown(why, "raftctl restart")
 
 
 def _inaccessible(disk: Disk, more: list[Path]) -> Iterator[Path]:
@@ -93,7 +93,7 @@ def _without_access(paths: Iterable[Path], mode: int) -> Iterator[Path]:
             yield path
 
 
-def _denied(name: str, top: Path, path: Path) -> Finding:
+def _denied(top: Path, path: Path) -> Fact:
     user = credentials.node_user()
     shown = quote(str(top))
     why = f"the user {user} cannot read and write {path}"
@@ -106,5 +106,5 @@ def _denied(name: str, top: Path, path: Path) -> Finding:
         command = f"ls -lR {shown}"
     # At each start, systemd corrects the owner and mode of this one directory.
     if str(path) == os.environ.get("STATE_DIRECTORY"):
-        return next_start.unknown(name, why, command)
-    return next_start.fails(name, why, command)
+        return next_start.unknown(why, command)
+    return next_start.fails(why, command)

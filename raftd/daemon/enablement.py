@@ -1,4 +1,4 @@
-"""`findings`: reports raftd's running systemd units that would not start at the next boot.
+"""`facts`: reports raftd's running systemd units that would not start at the next boot.
 
 It reads systemd's links and starts no process. Call it in a thread.
 """
@@ -9,7 +9,7 @@ import os
 from collections.abc import Iterator
 from shlex import join
 
-from raftd.findings import Finding, finding
+from raftd.findings import Fact
 from raftd.node.diagnosis import units
 
 _TARGET = "raftd.target"
@@ -18,10 +18,10 @@ _ETC = "etc/systemd/system"
 _AT_BOOT = (_ETC, "run/systemd/generator", "usr/local/lib/systemd/system", "lib/systemd/system")
 
 
-def findings(name: str, *, is_alone: bool) -> Iterator[Finding]:
-    """Yield a finding if a unit is masked or not enabled. Raises OSError if that is unknown.
+def facts(*, is_alone: bool) -> Iterator[Fact]:
+    """Yield a fact if a unit is masked or not enabled. Raises OSError if that is unknown.
 
-    `name` is the node's name, and `is_alone` says that it is the only member."""
+    `is_alone` says that this node is the only member."""
     own_id = os.environ.get("INVOCATION_ID")
     if not own_id:
         return
@@ -43,7 +43,7 @@ def findings(name: str, *, is_alone: bool) -> Iterator[Finding]:
         masked.update(_masks(unit))
     disabled = [unit for unit, by in wanted_by.items() if not by]
     if masked or disabled:
-        yield _not_enabled(name, sorted(masked), disabled)
+        yield _not_enabled(sorted(masked), disabled)
 
 
 def _running_units() -> list[str]:
@@ -52,7 +52,7 @@ def _running_units() -> list[str]:
     return sorted(link.name.partition(":")[2] for link in links)
 
 
-def _not_enabled(name: str, masked: list[str], disabled: list[str]) -> Finding:
+def _not_enabled(masked: list[str], disabled: list[str]) -> Fact:
     states = [f"{unit} is masked" for unit in masked]
     states += [f"{unit} is not enabled" for unit in disabled]
     steps = []
@@ -61,7 +61,7 @@ def _not_enabled(name: str, masked: list[str], disabled: list[str]) -> Finding:
     if disabled:
         steps.append(join(["systemctl", "enable", *disabled]))
     cause = f"not all of raftd's units would start at boot: {', '.join(states)}"
-    return finding("unit-not-enabled", name, cause, " && ".join(steps), name)
+    return Fact("unit-not-enabled", cause, " && ".join(steps))
 
 
 def _wanted_by(unit: str) -> str:

@@ -1,4 +1,4 @@
-"""`NextStart.findings` rehearses a running node's next start with the loaders of a real start.
+"""`NextStart.facts` rehearses a running node's next start with the loaders of a real start.
 
 It runs in the node's own process, and therefore with the node's user and sandbox. Call it in a
 thread. It must never open the state's files, because closing one would release SQLite's locks.
@@ -18,7 +18,7 @@ from raftd.config import credentials, port_tls
 from raftd.config.config import Config, ConfigError
 from raftd.config.credentials import Credentials, CredentialsError
 from raftd.daemon import own_keys
-from raftd.findings import Finding, finding
+from raftd.findings import Fact
 from raftd.node.keys.keyring import KeyStore
 from raftd.open_files import OUT_OF_FILES
 from raftd.raft.configuration import Configuration
@@ -46,11 +46,10 @@ class NextStart:
         self._verified: object = None
         """Identifies the certificate files that last passed."""
 
-    def findings(
+    def facts(
         self, members: Configuration, keys: KeyStore, in_use: Credentials | None
-    ) -> Iterator[Finding]:
+    ) -> Iterator[Fact]:
         """Yield the first obstacle, if any. Raises an exception if the result is unknown."""
-        name = self._running.name
         source = self._running.source
         command = f"editor {quote(str(source))}"
         try:
@@ -68,9 +67,9 @@ class NextStart:
                 command = f"runuser -u {quote(credentials.node_user())} -- {check}"
             elif _errno(error) == errno.EACCES and isinstance(error, ConfigError):
                 command = f"namei -l {quote(str(source))}"  # a directory may be the cause
-            yield fails(name, "; ".join(str(error).splitlines()), command)
+            yield fails("; ".join(str(error).splitlines()), command)
         except Uncertain as error:
-            yield unknown(name, str(error), command)
+            yield unknown(str(error), command)
 
     def _check_places(self, config: Config) -> None:
         running = self._running
@@ -154,14 +153,14 @@ def require_address(config: Config, members: Configuration) -> None:
     raise ConfigError([problem])
 
 
-def fails(name: str, why: str, command: str) -> Finding:
+def fails(why: str, command: str) -> Fact:
     cause = f"the node would not come back after a restart: {why[:1000]}"
-    return finding("next-start-fails", name, cause, command, name)
+    return Fact("next-start-fails", cause, command)
 
 
-def unknown(name: str, why: str, command: str) -> Finding:
+def unknown(why: str, command: str) -> Fact:
     cause = f"the node might not come back after a restart: {why[:1000]}"
-    return finding("next-start-unknown", name, cause, command, name)
+    return Fact("next-start-unknown", cause, command)
 
 
 def _check_trust(new: Credentials, in_use: Credentials) -> None:

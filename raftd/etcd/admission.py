@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import lru_cache
 from pathlib import Path
 
@@ -25,6 +25,7 @@ from raftd.api.base.access import Caller
 from raftd.api.base.rights import Rights
 from raftd.config import lifetimes, port_tls
 from raftd.config.etcd import Etcd
+from raftd.findings import Fact
 from raftd.http.client_tls import ClientTls
 from raftd.http.connection import Client
 from raftd.http.listener import Listener
@@ -149,9 +150,8 @@ class Admission:
         await nursery.start(self._api.clients.follow, self._use_list)
         if settings.is_encrypted:
             self._listener.use(self._current)
-            self._api.clients.warn_with(lambda: {"certificate": self._warning()})
             self._log_warning()
-        self._api.clients.warn_with(lambda: {"port-unprotected": self._unprotected(self._list)})
+        self._api.health.add_source(self._facts)
         plaintext = any(not url.is_encrypted for url in settings.listen)
         authority = self._own.authority if self._own else ""
         port = client_list.Port(
@@ -173,6 +173,12 @@ class Admission:
         if self._files.authority != before.authority:
             self._listener.disconnect(lambda client: client.is_encrypted)
         self._log_warning()
+
+    def _facts(self) -> Iterator[Fact]:
+        if self._settings.is_encrypted and (cause := self._warning()):
+            yield Fact("certificate", cause)
+        if cause := self._unprotected(self._list):
+            yield Fact("port-unprotected", cause)
 
     def _warning(self) -> str | None:
         others = self._list.lifetimes

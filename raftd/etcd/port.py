@@ -86,7 +86,7 @@ class Port:
         """Serve until cancelled. Raises CannotListen, CredentialsError, StorageError."""
         async with trio.open_nursery() as nursery:
             # First, because raftd 0.5.0 relays only one unknown finding code for each member.
-            self.api.clients.warn_with(self.listener.warnings)
+            self.api.health.add_source(self.listener.facts)
             await self.admission.start(nursery)
             nursery.start_soon(self.callers.keep_tokens)
             nursery.start_soon(PortChecks(self.api, self.admission).run)

@@ -12,6 +12,7 @@ from raftd.api.auth.publishing import TIMEOUT
 from raftd.config.urls import parse_url
 from raftd.errors import CallFailed
 from raftd.etcd.admission import Admission
+from raftd.findings import Fact
 
 INTERVAL_S = 15.0
 
@@ -20,14 +21,15 @@ class PortChecks:
     def __init__(self, api: Api, admission: Admission) -> None:
         self._api = api
         self._admission = admission
-        self._problem: str | None = None
+        self._facts: list[Fact] = []
 
     async def run(self) -> None:
-        self._api.clients.warn_with(lambda: {"port-unusable": self._problem})
+        self._api.health.add_source(lambda: self._facts)
         while True:
             await trio.sleep(INTERVAL_S)
             with suppress(CallFailed, ValueError):  # ValueError: root has stored an invalid URL
-                self._problem = await self._refused_logins() or await self._unusable_urls()
+                causes = [await self._refused_logins(), await self._unusable_urls()]
+                self._facts = [Fact("port-unusable", cause) for cause in causes if cause]
 
     async def _refused_logins(self) -> str | None:
         if not self._admission.has_passwords:

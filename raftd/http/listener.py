@@ -15,13 +15,14 @@ import math
 import socket
 import ssl
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
 import trio
 
 from raftd.api.base.budget import Budget
 from raftd.api.base.limits import Limits
+from raftd.findings import Fact
 from raftd.http.client_tls import ClientTls
 from raftd.http.connection import Client, Connection, Session
 from raftd.http.exchange import Exchange
@@ -76,9 +77,11 @@ class Listener:
         urls = (str(each.address) for each in self._listening if not each.is_waiting)
         return ", ".join(urls) or "no address yet"
 
-    def warnings(self) -> dict[str, str | None]:
-        """Return the problems with the addresses, by finding code."""
-        return {each.code: each.problem for each in self._listening if each.problem}
+    def facts(self) -> Iterator[Fact]:
+        """Report the problems with the addresses."""
+        for listening in self._listening:
+            if listening.problem:
+                yield Fact(listening.code, listening.problem)
 
     def use(self, tls: Callable[[], ClientTls]) -> None:
         """Set the function that returns the current TLS configuration for new connections."""

@@ -45,7 +45,7 @@ class Port:
     async def serve(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Serve until cancelled. Raises CannotListen."""
         async with trio.open_nursery() as nursery:
-            self._api.clients.warn_with(self.listener.warnings)
+            self._api.health.add_source(self.listener.facts)
             await nursery.start(self.listener.serve, self._settings.listen)
             log.info("serving metrics at %s", self.listener.open_urls)
             task_status.started()

@@ -18,6 +18,7 @@ from trio.lowlevel import ParkingLot
 
 from raftd import errors
 from raftd.config import shared
+from raftd.findings import Facts
 from raftd.node.admin.checks import Checks
 from raftd.node.admin.clocks import compare_clocks
 from raftd.node.admin.degradation import Degradation
@@ -43,7 +44,7 @@ from raftd.node.applying.snapshots import Snapshots
 from raftd.node.applying.upkeep import Upkeep
 from raftd.node.clock import Clock
 from raftd.node.core import Core, NodeSettings
-from raftd.node.diagnosis.examination import Examination, Warnings
+from raftd.node.diagnosis.examination import Examination
 from raftd.node.events.event import Record
 from raftd.node.events.gathering import Gathering
 from raftd.node.events.recorder import Recorder
@@ -98,13 +99,13 @@ class Node:
         addresses: Mapping[str, str] | None = None,
         wall_clock: Callable[[], float] = time.time,
         state_trace: Sink | None = None,
-        warnings: Warnings = dict,
+        network_facts: Facts = tuple,
         keys: KeyStore | None = None,
     ) -> None:
         """Create the components of the node.
 
         `addresses` of members are used until the first membership change. The algorithm's events
-        go to `state_trace`, if given. `warnings` returns the network's warnings, for the status.
+        go to `state_trace`, if given. `network_facts` reports the network's problems.
         `keys` must already be loaded."""
         self.name = disk.identity.name
         self._network = network
@@ -146,15 +147,12 @@ class Node:
         self.members = Members(core, self.peers, self.renewals)
         self.keys = Keys(core, network, self.peers, self.members, self.shared_settings())
         self.log_view = LogView(core, self.applier)
-        self.warnings = [warnings, self.keys.warnings, self.peers.warnings]
-        """Functions that return warnings. Components that are created later append their own."""
-        self.examination = examination = Examination(
-            core,
-            self.peers,
-            self.log_view,
-            self.warnings,
-            self.recorder.unplanned_elections,
+        examination = Examination(
+            core, self.peers, self.log_view, self.recorder.unplanned_elections
         )
+        self.examination = examination
+        for facts in (network_facts, self.keys.facts, self.peers.facts):
+            examination.add_source(facts)
         write_test = WriteTest(core, self.writes)
         voter = self.renewals.voter
         self.status_view = Status(

@@ -12,6 +12,7 @@ After a network outage, urgent requests can use a spare connection (spares.py).
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterator
 from contextlib import closing
 
 import msgspec
@@ -19,6 +20,7 @@ import trio
 
 from raftd.config import revocation
 from raftd.config.credentials import Credentials, CredentialsError
+from raftd.findings import Fact
 from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Scheduler
 from raftd.transport import anonymous, hosts, troubles
@@ -245,10 +247,11 @@ class Transport:
             own = msgspec.structs.replace(own, untimely="")
         return own.warning
 
-    def warnings(self) -> dict[str, str | None]:
-        """Return `warning`, keyed by its finding code."""
+    def facts(self) -> Iterator[Fact]:
+        """Report `warning`."""
         listens = self._server is None or self._server.problem is None
-        return {"certificate" if listens else "member-warning": self.warning}
+        if cause := self.warning:
+            yield Fact("certificate" if listens else "member-warning", cause)
 
     def trouble_with(self, name: str) -> str | None:
         """Return why calls to this peer fail, or None if no reason is known."""

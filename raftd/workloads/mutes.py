@@ -14,8 +14,7 @@ from typing import NamedTuple
 from raftd.workloads.finding_codes import CODES, WARNING
 from raftd.workloads.services import fields
 
-_NEVER = {"not-ready", "no-tolerance", "state-diverged"}
-MUTABLE = [code for code, kind in CODES.items() if kind.severity == WARNING and code not in _NEVER]
+MUTABLE = [code for code, kind in CODES.items() if kind.can_be_muted]
 
 
 class Mute(NamedTuple):

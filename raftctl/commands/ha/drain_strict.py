@@ -12,10 +12,10 @@ from raftd.ha.cluster import findings, survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.session import Session, fetch_status
 from raftd.ha.cluster.survey import Survey
-from raftd.ha.reboot.comeback import REBOOT_OBSTACLES
 from raftd.ha.reboot.steps import why_unsafe_to_stop
 from raftd.workloads import agents, disks, services
 from raftd.workloads.condition import DOWN_MS, Service
+from raftd.workloads.finding_codes import Effect
 from raftd.workloads.keys import AGENTS, DISKS, SERVICES, report_of
 from raftd.workloads.services import Candidate, Move
 from raftd.workloads.status import Status
@@ -52,9 +52,9 @@ def wait(session: Session, node: str, had: Collection[str]) -> Verdict:
 def warn_about_return(session: Session, node: str) -> None:
     """Print what could keep the node from coming back. The maintenance may be meant to fix it."""
     status: responses.Status = fetch_status(session)  # type: ignore[assignment]
-    for each in findings.of(status):
-        if each["code"] in REBOOT_OBSTACLES and node in {each["subject"], each["host"]}:
-            message = f"{node} may not come back after a stop: {findings.message(each)}"
+    for finding in findings.with_effect(status, Effect.REFUSES_REBOOT):
+        if node in {finding["subject"], finding["host"]}:
+            message = f"{node} may not come back after a stop: {findings.message(finding)}"
             print(clean(f"raftctl: warning: {message}"), file=sys.stderr)
 
 
@@ -84,14 +84,13 @@ def _examine(session: Session, node: str, had: Collection[str]) -> Verdict:
 def _stale_disks(session: Session, status: responses.Status, node: str) -> Iterator[str]:
     """Yield the findings about disks whose only current copy may be on the node. A service whose
     own disk has failed uses that copy over the network."""
-    for each in status.get("findings", ()):
-        if each["code"] == "replica-stale":
-            is_needed = each["blocks_reboot"]
-            if node != status["node"]:  # that field is only about the responding node
-                disk = disks.decode_all(below(session, DISKS), {}).get(each["subject"])
-                is_needed = disk is not None and node in disk.record.hosts
-            if is_needed:
-                yield findings.message(each)
+    for finding in findings.with_effect(status, Effect.FAILS_STRICT_DRAIN):
+        is_needed = finding["blocks_reboot"]
+        if node != status["node"]:  # that field is only about the responding node
+            disk = disks.decode_all(below(session, DISKS), {}).get(finding["subject"])
+            is_needed = disk is not None and node in disk.record.hosts
+        if is_needed:
+            yield findings.message(finding)
 
 
 def _involves(node: str, queue: list[Candidate], record: str) -> bool:

@@ -75,7 +75,7 @@ def doctor(session: CommandSession, config: Path | None) -> int:
 
 def _not_set_up() -> Finding:
     cause = f"is not set up: {discovery.SET_UP}"
-    return findings.make("node-down", findings.CRITICAL, "this host", cause, "raftd init --help")
+    return findings.make("node-down", "this host", cause, "raftd init --help")
 
 
 def _show(

@@ -24,7 +24,7 @@ from raftd.ha.cluster import findings, survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.session import fetch_status
 from raftd.ha.reboot.turns import agreed_ms
-from raftd.workloads.finding_codes import CODES
+from raftd.workloads.finding_codes import CODES, Blocks, Subject
 from raftd.workloads.keys import MUTES
 from raftd.workloads.mutes import MUTABLE, Mute, decode_all, encode
 
@@ -124,7 +124,7 @@ def _check(code: str, subject: str | None) -> None:
 
 def _resolve(session: CommandSession, code: str, subject: str | None) -> str:
     """Return the subject as it is stored. A floating address stands for its set."""
-    is_unit = code.startswith(("address", "agent", "notify", "service", "side", "standby"))
+    is_unit = CODES[code].subject is Subject.UNIT
     if subject and (is_unit or survey.ip_in(subject)):
         subject = survey.unit_named(session, subject)
     return (subject or "").removesuffix(".service")
@@ -161,9 +161,9 @@ def _notes(mute: Mute, status: Status) -> Iterator[str]:
         others = ", ".join(_matches(Mute(mute.code, ""), status))
         yield "no current warning matches" + (others and f"; {mute.code} is reported for {others}")
     for each in findings.of(status):
-        if each["code"] == mute.code and each["severity"] == findings.CRITICAL:
+        if each["code"] == mute.code and findings.is_critical(each):
             yield f"the finding for {each['subject']} is not muted while it is critical"
-    if CODES[mute.code].blocks_reboot:
+    if CODES[mute.code].blocks is not Blocks.NO_HOST:
         yield "the warning can still block a reboot"
 
 

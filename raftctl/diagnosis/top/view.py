@@ -174,7 +174,7 @@ def _units(reading: Reading) -> list[Row]:
 def _findings(status: Status) -> list[Row]:
     rows: list[Row] = [("bold", ["FINDINGS (run raftctl doctor for fixes)"])]
     for each in sorted(findings.of(status), key=findings.is_muted):
-        style = _BAD if each["severity"] == findings.CRITICAL else _WARNING
+        style = _BAD if findings.is_critical(each) else _WARNING
         text = f"{findings_view.mark(each)}{each['code']}  {findings.message(each)}"
         rows.append(("dim" if findings.is_muted(each) else style, [text]))
     return rows if rows[1:] else [(_GOOD, ["No findings."])]

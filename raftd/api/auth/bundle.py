@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from raftd.api.auth.client_list import PORTS, ports_in
-from raftd.api.diagnosis.health import MONITOR
+from raftd.api.base.access import MONITOR
 from raftd.api.kv.endpoints import Endpoints
 from raftd.api.kv.store import Store
-from raftd.findings import CLUSTER, Finding, finding
 from raftd.workloads.keys import ETCD_EXPORTED
 
 
@@ -26,14 +25,11 @@ async def authorities(
     return dict(sorted(by_name.items()))
 
 
-async def findings(store: Store, endpoints: Endpoints, timeout: float) -> list[Finding]:
-    """Report the members whose CA an administrator's last export lacks. Raises CallFailed."""
+async def not_exported(store: Store, endpoints: Endpoints, timeout: float) -> list[str]:
+    """Return the members whose CA an administrator's last export lacks. Raises CallFailed."""
     key = ETCD_EXPORTED.encode()
     last = await store.get(key, stale=True, caller=MONITOR, timeout=timeout)
     if not last:
         return []
     current = await authorities(store, endpoints, timeout, stale=True)
-    names = ", ".join(name for name, pem in current.items() if pem not in last.value)
-    cause = f"the last exported CA bundle lacks {names}; give the etcd clients a new one"
-    command = "raftctl clients ca > ca.pem"
-    return [finding("bundle-outdated", CLUSTER, cause, command)] if names else []
+    return [name for name, pem in current.items() if pem not in last.value]

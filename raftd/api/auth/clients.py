@@ -195,10 +195,6 @@ class Clients:
 
     # ---- for this node's port
 
-    def warn_with(self, warnings: Callable[[], dict[str, str | None]]) -> None:
-        """Register a function that is called for each status and returns causes by finding code."""
-        self._node.warnings.append(warnings)
-
     async def follow(
         self,
         tell: Callable[[dict[str, Client], dict[str, int], bool], None],

@@ -80,6 +80,8 @@ class Caller(msgspec.Struct, frozen=True, dict=True):
 
 DAEMON = Caller(os.geteuid())
 """The daemon itself. Its reads do not wait behind those of clients."""
+MONITOR = Caller(DAEMON.uid)
+"""Has the daemon's rights, but its reads queue with those of clients and never delay a lease."""
 
 
 class Action(Enum):

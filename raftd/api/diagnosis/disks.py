@@ -19,13 +19,10 @@ def findings(
     """Yield the findings about a disk, most urgent first: only the first of each code is shown."""
     disk = disk.seen_by(status.cluster_id, status.responding)
     hosts = disk.record.hosts
-    users = [
-        unit
-        for unit, service in units.items()
-        if any(disks.unit_of(name) in each.units for each in service.reports.values())
-    ]
-    yield from _hardware(name, disk, status.node)
+    users = [unit for unit, service in units.items() if is_used_by(name, service)]
+    yield from _hardware(name, disk)
     yield from _setup(name, disk, status)
+    yield from _owners(name, disk)
     yield from _links(name, disk)
     yield from _nfs(name, disk)
     if not users:
@@ -35,30 +32,40 @@ def findings(
         )
         yield finding("replica-setup", name, cause, "raftctl units")
     if any(map(disk.is_current, hosts)):
-        yield from _redundancy(name, disk, status.node)
+        yield from _redundancy(name, disk)
         return
-    cause, command, host = _outage(name, disk)
-    is_needed = disk.listing(status.node).me
-    yield finding("replica-stale", name, cause, command, host, blocks=is_needed)
+    cause, command = _outage(name, disk)
+    yield finding("replica-stale", name, cause, command, involved=_listed_hosts(disk))
     for unit in users:
         if not units[unit].says_it_runs and not units[unit].is_held:
-            yield finding("service-down", unit, f"the service is down: {cause}", command, host)
+            yield finding("service-down", unit, f"the service is down: {cause}", command)
+
+
+def is_used_by(name: str, service: Service) -> bool:
+    """Return whether one of the service's agents reports the disk as a part of its set."""
+    return any(disks.unit_of(name) in report.units for report in service.reports.values())
+
+
+def _listed_hosts(disk: Disk) -> list[str]:
+    """Return the hosts that are recorded as having all writes."""
+    return [host for host in disk.record.hosts if disk.listing(host).me]
 
 
 def _add(name: str, disk: Disk, device: str = "DEVICE") -> str:
     return join(["raftctl", "disks", "add", name, device, disk.record.directory])
 
 
-def _hardware(name: str, disk: Disk, node: str) -> Iterator[Finding]:
-    command, hosts = "journalctl -e -k", disk.record.hosts
+def _hardware(name: str, disk: Disk) -> Iterator[Finding]:
+    command = "journalctl -e -k"
     for host, report in disk.reports.items():
-        peer, device = disk.record.peer_of(host), f"{report.path} on {host}"
+        peer = disk.record.peer_of(host)
+        device = f"{report.path} on {host}"
         if report.stalled and (report.view.primary or disk.listing(host).me):
             advice = f"Do not power off {host}, because {peer} cannot take over. Repair the device"
             if disk.is_current(peer) and not disk.reports[peer].stalled:
                 advice = f"Repair the device, or cut the power of {host} to fail over to {peer}"
             cause = f"{device} has not completed any request for 30 s. {advice}"
-            yield finding("replica-stalled", name, cause, command, host, blocks=node in hosts)
+            yield finding("replica-stalled", name, cause, command, host, involved=disk.record.hosts)
         if report.file_system_errors:
             cause = (
                 f"ext4 has recorded errors on {disk.record.directory}. Back up the files, and"
@@ -66,8 +73,10 @@ def _hardware(name: str, disk: Disk, node: str) -> Iterator[Finding]:
             )
             yield finding("replica-corrupt", name, cause, command, host)
         if report.resync_paused:
-            cause = f"block {report.bad_block} of {device} is unreadable"
-            cause = cause if report.bad_block >= 0 else f"{device} failed, and is being tested"
+            if report.bad_block >= 0:
+                cause = f"block {report.bad_block} of {device} is unreadable"
+            else:
+                cause = f"{device} failed, and is being tested"
             cause += (
                 f", so the resync to {peer} is paused. Back up the files now, and follow"
                 """ "Repair a bad sector" in ha/disks.md in raftd's manual"""
@@ -89,6 +98,9 @@ def _setup(name: str, disk: Disk, status: ClusterStatus) -> Iterator[Finding]:
             # The name of a device that is not attached may belong to another drive by now.
             device = "DEVICE" if report.view.disk == DISKLESS else report.path
             yield finding("replica-setup", name, cause, _add(name, disk, device), host)
+
+
+def _owners(name: str, disk: Disk) -> Iterator[Finding]:
     if len(disk.reports) == 2:
         (first, one), (second, other) = disk.reports.items()
         for owner, own, theirs in zip(disk.record.owners, one.ids, other.ids, strict=False):
@@ -115,24 +127,30 @@ def _links(name: str, disk: Disk) -> Iterator[Finding]:
 
 
 def _nfs(name: str, disk: Disk) -> Iterator[Finding]:
-    causes = [f"on {host}, {r.nfs_problem}" for host, r in disk.reports.items() if r.nfs_problem]
-    identities = [each.nfs_identity for each in disk.reports.values()]
-    for what, *values in zip(("exports", "scope, port or storagedir"), *identities, strict=False):
-        if values[:1] != values[-1:]:
+    causes = []
+    for host, report in disk.reports.items():
+        if report.nfs_problem:
+            causes.append(f"on {host}, {report.nfs_problem}")
+    identities = [report.nfs_identity for report in disk.reports.values()]
+    for what, *checksums in zip(
+        ("exports", "scope, port or storagedir"), *identities, strict=False
+    ):
+        if len(set(checksums)) > 1:
             causes.append(f"{' and '.join(disk.reports)} differ in their {what}")
     if causes:
         command = "less /usr/share/doc/raftd/docs/ha/nfs.md"
         yield finding("replica-nfs", name, f"NFS cannot fail over safely: {causes[0]}", command)
 
 
-def _redundancy(name: str, disk: Disk, node: str) -> Iterator[Finding]:
+def _redundancy(name: str, disk: Disk) -> Iterator[Finding]:
     """Report why a disk with a current copy does not have two copies that are in sync."""
     other, good = sorted(disk.record.hosts, key=disk.is_current)
-    state, command = disk.state(other), "raftctl disks"
+    state = disk.state(other)
+    command = "raftctl disks"
     if state == disks.CURRENT:
-        if not all(each.view.is_peer_good for each in disk.reports.values()):
+        if not all(report.view.is_peer_good for report in disk.reports.values()):
             cause = f"replication between {other} and {good} (port {disk.record.port}) is down"
-            yield finding("replica-stale", name, cause, command, blocks=node in {other, good})
+            yield finding("replica-stale", name, cause, command, involved=[other, good])
         return
     cause = f"only {good} is known to have current data; the copy on {other} {disk.describe(other)}"
     if state == disks.DIVERGED:
@@ -144,25 +162,26 @@ def _redundancy(name: str, disk: Disk, node: str) -> Iterator[Finding]:
     elif state == disks.STALE:
         command = "journalctl -e -k -g drbd"
     host = None if state in {disks.UNKNOWN, disks.SYNCING} else other
-    yield finding("replica-stale", name, cause, command, host, blocks=node == good)
+    yield finding("replica-stale", name, cause, command, host, involved=[good])
 
 
-def _outage(name: str, disk: Disk) -> tuple[str, str, str | None]:
-    """Return the cause, the next command and its host for a disk without a current copy. The
+def _outage(name: str, disk: Disk) -> tuple[str, str]:
+    """Return the cause and the next command for a disk without a current copy. The
     suggested command never discards data."""
-    hosts, use = disk.record.hosts, f"raftctl disks use {quote(name)}"
-    if {disk.state(each) for each in hosts} <= {disks.BLANK, disks.ABSENT}:
-        return f"{name} is blank. Initialize it on the host with the data", f"{use} --mkfs", None
-    listed = [each for each in hosts if disk.listing(each).me]
+    hosts = disk.record.hosts
+    use = f"raftctl disks use {quote(name)}"
+    if {disk.state(host) for host in hosts} <= {disks.BLANK, disks.ABSENT}:
+        return f"{name} is blank. Initialize it on the host with the data", f"{use} --mkfs"
+    listed = _listed_hosts(disk)
     cause = f"no responding host is known to have all writes to {name}"
     if len(listed) == 1:
         cause = f"only {listed[0]} is recorded as having all writes to {name}"
-    cause += "".join(f"; the copy on {each} {disk.describe(each)}" for each in hosts)
-    if any(disk.state(each) == disks.SYNCING for each in hosts):
-        return f"{cause}. Wait for the resync", "raftctl disks", None
+    cause += "".join(f"; the copy on {host} {disk.describe(host)}" for host in hosts)
+    if any(disk.state(host) == disks.SYNCING for host in hosts):
+        return f"{cause}. Wait for the resync", "raftctl disks"
     cause += ". Bring both hosts, their devices and the replication link back online"
     if usable := [host for host, report in disk.reports.items() if report.view.has_data]:
         cause += (
             f". If that is impossible, run `{use}` on {' or '.join(usable)} to accept the data loss"
         )
-    return cause, "raftctl disks", None
+    return cause, "raftctl disks"

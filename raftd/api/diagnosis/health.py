@@ -5,34 +5,34 @@ Everything is computed on demand; there is no background task. Timeouts are in s
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-
 import msgspec
 import trio
 
-from raftd.api.base.access import DAEMON, Action, Caller, check
+from raftd.api.auth import bundle
+from raftd.api.base.access import MONITOR, Action, Caller, check
 from raftd.api.diagnosis import rules
 from raftd.api.diagnosis.reading import WorkloadReader, Workloads
-from raftd.api.diagnosis.services import agreed_ms
+from raftd.api.diagnosis.service_facts import agreed_ms
+from raftd.api.kv.endpoints import Endpoints
 from raftd.api.kv.store import Store
 from raftd.api.leases.locks import Locks
 from raftd.errors import CallFailed, NoQuorum
-from raftd.findings import Finding, finding, ordered
+from raftd.findings import Facts, Finding, finding, ordered
 from raftd.node.admin.reports import ClusterStatus
 from raftd.node.node import Node
 from raftd.workloads.keys import REBOOT
 
-MONITOR = Caller(DAEMON.uid)
-"""Has the daemon's rights, but its reads queue with those of clients and never delay a lease."""
-Examine = Callable[[float], Awaitable[list[Finding]]]
-
 
 class ClusterHealth:
-    def __init__(self, node: Node, store: Store, locks: Locks, bundle: Examine) -> None:
+    def __init__(self, node: Node, store: Store, locks: Locks, endpoints: Endpoints) -> None:
         self._node = node
         self._store = store
         self._locks = locks
-        self._bundle = bundle
+        self._endpoints = endpoints
+
+    def add_source(self, facts: Facts) -> None:
+        """Include the facts of a server in this node's findings."""
+        self._node.examination.add_source(facts)
 
     async def status(self, *, caller: Caller, timeout: float = 1.0) -> ClusterStatus:
         """Return the cluster status, including the findings about services, disks and jobs.
@@ -48,16 +48,16 @@ class ClusterHealth:
             nursery.start_soon(self._read, caller, timeout, read)
             status = await self._node.status(timeout=timeout)
         (workloads,) = read
-        if not status.writable or any(each.code == "not-ready" for each in status.findings):
+        if not status.writable or any(listed.code == "not-ready" for listed in status.findings):
             return status  # what this node has stored may be long out of date
         if isinstance(workloads, Finding):
-            found = [*status.findings, workloads]
+            findings = [*status.findings, workloads]
         elif not any(workloads):
             return status
         else:
-            found = [*status.findings, *rules.findings(workloads, status, self.now_ms())]
-            found = list(rules.mark_muted(found, workloads, agreed_ms(status, self.now_ms())))
-        return msgspec.structs.replace(status, findings=ordered(found))
+            findings = [*status.findings, *rules.findings(workloads, status, self.now_ms())]
+            findings = list(rules.mark_muted(findings, workloads, agreed_ms(status, self.now_ms())))
+        return msgspec.structs.replace(status, findings=ordered(findings, status.node))
 
     def now_ms(self) -> int:
         return int(self._node.core.wall_clock() * 1000)
@@ -68,8 +68,9 @@ class ClusterHealth:
         """Return the workloads according to this node's applied state. Raises CallFailed."""
         with trio.move_on_after(timeout):
             reading = WorkloadReader(self._store, self._locks, caller, timeout)
-            found = await reading.workloads(failovers=failovers)
-            return found._replace(bundle=await self._bundle(timeout))
+            workloads = await reading.workloads(failovers=failovers)
+            not_exported = await bundle.not_exported(self._store, self._endpoints, timeout)
+            return workloads._replace(not_exported=not_exported)
         raise NoQuorum("timed out reading the node's state")
 
     async def why_not_ready(
@@ -80,7 +81,8 @@ class ClusterHealth:
         try:
             await self._store.get(REBOOT.encode(), caller=MONITOR, timeout=timeout)
         except CallFailed as error:
-            return self._not_ready(error, "raftctl doctor")
+            (not_ready,) = ordered([self._not_ready(error, "raftctl doctor")], self._node.name)
+            return not_ready
         return None
 
     async def _read(self, caller: Caller, timeout: float, into: list[Workloads | Finding]) -> None:

@@ -14,7 +14,6 @@ from raftd.api.base.access import Caller
 from raftd.api.kv.store import Store
 from raftd.api.leases.locks import Locks
 from raftd.errors import CallFailed
-from raftd.findings import Finding
 from raftd.state_machine.kv.queries import Event, Item
 from raftd.workloads import agents, jobs, keys, mutes, reboots, services
 from raftd.workloads.condition import Service
@@ -45,7 +44,8 @@ class Workloads(NamedTuple):
     disk_users: set[str]
     """The keys below DISK_USERS, without that prefix."""
     mutes: dict[str, mutes.Mute]
-    bundle: Sequence[Finding] = ()
+    not_exported: Sequence[str] = ()
+    """The members whose CA the last exported bundle lacks."""
 
 
 class WorkloadReader:

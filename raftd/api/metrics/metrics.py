@@ -13,7 +13,7 @@ import trio
 from raftd.api.base.access import Action, Caller, check
 from raftd.api.diagnosis.health import ClusterHealth
 from raftd.api.diagnosis.reading import Workloads
-from raftd.api.diagnosis.services import condition_of
+from raftd.api.diagnosis.service_facts import condition_of
 from raftd.api.kv.store import decode_answer
 from raftd.api.kv.watches import Watches
 from raftd.api.metrics.families import Samples

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from raftd.workloads.finding_codes import CRITICAL, Blocks, Effect, kind_of
+
 if TYPE_CHECKING:
     from raftd.ha.cluster.responses import Finding, Status
-
-WARNING, CRITICAL = "warning", "critical"
 
 
 def of(status: Status) -> list[Finding]:
@@ -16,36 +16,46 @@ def of(status: Status) -> list[Finding]:
     raftd 0.1 reports no findings, so they are derived from the other fields of its status."""
     if "findings" in status:
         return status["findings"]
-    found, warnings = [], []
+    problems = []
+    warnings = []
     if not status["writable"]:
         cause = f"cannot write: {status.get('reason') or 'the node reports no reason'}"
-        found.append(make("no-quorum", CRITICAL, "cluster", cause, "raftctl status"))
-        found[0]["blocks_reboot"] = True
+        problems.append(make("no-quorum", "cluster", cause, "raftctl status"))
     for member in status["members"]:
-        name, problem = member["name"], member.get("problem")
+        name = member["name"]
+        problem = member.get("problem")
         journal = f"journalctl -e -u raftd@{name}"
         if problem or not member["reachable"]:
             code = "member-problem" if member["reachable"] else "member-down"
-            found.append(make(code, WARNING, name, problem or "does not respond", journal, name))
+            problems.append(make(code, name, problem or "does not respond", journal, name))
         warnings += [
-            make("member-warning", WARNING, name, w, journal, name) for w in member["warnings"]
+            make("member-warning", name, text, journal, name) for text in member["warnings"]
         ]
-    return found + warnings
+    return problems + warnings
 
 
-def make(
-    code: str, severity: str, subject: str, cause: str, command: str, host: str | None = None
-) -> Finding:
+def with_effect(status: Status, effect: Effect) -> list[Finding]:
+    """Return the findings of a status whose code has the effect, including the muted ones."""
+    return [finding for finding in of(status) if effect in kind_of(finding["code"]).effects]
+
+
+def make(code: str, subject: str, cause: str, command: str, host: str | None = None) -> Finding:
+    """Create a finding that no node has reported."""
+    kind = kind_of(code)
     return {
         "code": code,
-        "severity": severity,
+        "severity": kind.severity,
         "subject": subject,
         "cause": cause,
         "command": command,
         "host": host,
-        "blocks_reboot": False,
+        "blocks_reboot": kind.blocks is Blocks.ALL_HOSTS,
         "muted": False,
     }
+
+
+def is_critical(finding: Finding) -> bool:
+    return finding["severity"] == CRITICAL
 
 
 def is_muted(finding: Finding) -> bool:
@@ -54,7 +64,7 @@ def is_muted(finding: Finding) -> bool:
 
 def is_about_writing(finding: Finding) -> bool:
     """Return whether the finding explains why the cluster cannot write."""
-    return finding["code"] in {"no-quorum", "no-leader", "no-progress", "not-a-member"}
+    return Effect.EXPLAINS_FAILED_WRITES in kind_of(finding["code"]).effects
 
 
 def message(finding: Finding) -> str:

@@ -9,21 +9,19 @@ from raftd.ha.base.failure import refuse
 from raftd.ha.cluster import findings
 from raftd.ha.reboot import turns
 from raftd.ha.reboot.this_host import RebootHost
+from raftd.workloads.finding_codes import Effect
 
 if TYPE_CHECKING:
     from raftd.ha.cluster.responses import Status
 
-_RESTART_OBSTACLES = {"data-deleted", "next-start-fails", "link-blocked"}
-REBOOT_OBSTACLES = {*_RESTART_OBSTACLES, "unit-not-enabled"}
-
 
 def check(status: Status, host: RebootHost, *, reboots: bool) -> None:
     """Raise Failure for a definite obstacle, even if its finding is muted."""
-    obstacles = REBOOT_OBSTACLES if reboots else _RESTART_OBSTACLES
-    for each in findings.of(status):
-        if each["blocks_reboot"] and each["code"] in obstacles:
-            advice = f"On {each['host']}, run: {each['command']}"
-            refuse(f"refused: {findings.message(each)}. {advice}")
+    effect = Effect.REFUSES_REBOOT if reboots else Effect.REFUSES_RESTART
+    for finding in findings.with_effect(status, effect):
+        if finding["blocks_reboot"]:
+            advice = f"On {finding['host']}, run: {finding['command']}"
+            refuse(f"refused: {findings.message(finding)}. {advice}")
     # After an upgrade, the running node cannot tell what the installed version accepts.
     own = turns.member(status, name := status["node"])
     is_outdated = own is not None and own.get("version") != raftd.__version__

@@ -19,6 +19,7 @@ from raftd.ha.local.files import Files
 from raftd.ha.reboot import comeback, turns
 from raftd.ha.reboot.steps import problem, wait_until_none, why_unsafe_to_stop
 from raftd.ha.reboot.this_host import Postponed, RebootHost
+from raftd.workloads.finding_codes import Effect
 from raftd.workloads.reboots import NO_BOOT, Turn
 
 if TYPE_CHECKING:
@@ -30,7 +31,6 @@ RECOVERY_S = 60.0
 """The time that a restarted node has to catch up."""
 ABSENCE_S = 5.0
 """A service on this host must tolerate the absence of its node for at least this long."""
-_OF_PORTS = {"port-waiting", "port-exposed", "member-warning"}
 
 
 def restart_node(session: Session, host: RebootHost, unit: str) -> str:
@@ -68,9 +68,10 @@ def _take_turn(session: Session, host: RebootHost) -> tuple[str, int]:
     is_retry = before is not None and (before.node, before.boot) == (status["node"], NO_BOOT)
     if before is not None and turns.is_in_use(before, status) and not is_retry:
         raise Postponed(turns.describe(before, status))
-    for each in findings.of(status):  # otherwise a rolling restart could close every etcd port
-        if each["code"] == "port-waiting" and each["subject"] != status["node"]:
-            raise Postponed(findings.message(each))
+    # Otherwise, a rolling restart could close every etcd port.
+    for finding in findings.with_effect(status, Effect.POSTPONES_OTHER_RESTARTS):
+        if finding["subject"] != status["node"]:
+            raise Postponed(findings.message(finding))
     comeback.check(status, host, reboots=False)
     name, now_ms = status["node"], turns.agreed_ms(status, int(host.time() * 1000))
     lease = do(session, calls.grant(TURN_S)).id
@@ -103,8 +104,10 @@ def _check_services(session: Session) -> None:
 
 def _port_problem(status: Status) -> str | None:
     """Return why a port of this node lacks its address, or None."""
-    own = (each for each in findings.of(status) if each["subject"] == status["node"])
-    return next((findings.message(each) for each in own if each["code"] in _OF_PORTS), None)
+    for finding in findings.with_effect(status, Effect.PROLONGS_RESTART):
+        if finding["subject"] == status["node"]:
+            return findings.message(finding)
+    return None
 
 
 def _wait_for_recovery(session: Session, host: RebootHost, unit: str, *, with_ports: bool) -> None:

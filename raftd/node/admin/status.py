@@ -14,8 +14,10 @@ from raftd.node.admin.reports import ClusterStatus, MemberStatus, NodeReport, Pe
 from raftd.node.admin.write_test import OUTAGE_S, WriteTest
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
+from raftd.node.diagnosis import cluster
+from raftd.node.diagnosis.cluster_facts import ClusterFacts
+from raftd.node.diagnosis.differences import wrong_clocks
 from raftd.node.diagnosis.examination import Examination
-from raftd.node.diagnosis.members import Diagnosis, wrong_clocks
 from raftd.node.lag import Lag
 from raftd.node.peers.peers import Peers
 from raftd.node.requests.leases import Leases
@@ -186,15 +188,16 @@ class Status:
         leader = _leader(reports)
         followers = leader.peers if leader else ()
         refused = {follower.name for follower in followers if follower.refused}
-        diagnosis = Diagnosis(
+        facts = ClusterFacts(
             status,
             reports,
+            leader,
             state.configuration,
             self._core.settings.raft,
             refused=refused.union(self._peers.refused),
             refusing=self._peers.refused_by,
         )
-        return msgspec.structs.replace(status, findings=diagnosis.findings())
+        return msgspec.structs.replace(status, findings=cluster.findings(facts))
 
     def _combine(self, reports: dict[str, NodeReport]) -> ClusterStatus:
         """Return the status of the cluster, given the reports of the members that responded."""

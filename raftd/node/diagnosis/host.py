@@ -1,4 +1,4 @@
-"""Findings about this host's disk space and backups: `space` and `backups`.
+"""Facts about this host's disk space and backups: `space` and `backups`.
 
 Call them in a thread, because a file system can hang.
 """
@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from raftd.findings import Finding, finding
+from raftd.findings import Fact
 from raftd.quantities import duration, size
 
 ROOT = Path("/")
@@ -22,27 +22,31 @@ BACKUP_TIME_S = 2 * 3600
 """The time that a backup may take after its timer has fired."""
 
 
-def space(name: str, directory: Path, used_bytes: int) -> list[Finding]:
-    return _until_error(_space(name, directory, used_bytes))
+def space(directory: Path, used_bytes: int) -> list[Fact]:
+    return _until_error(_space(directory, used_bytes))
 
 
 def has_backups(name: str) -> bool:
     return os.path.lexists(_timer(name))
 
 
-def backups(name: str, now: float) -> list[Finding]:
+def backups(name: str, now: float) -> list[Fact]:
     return _until_error(_backups(name, now))
 
 
-def _until_error(findings: Iterator[Finding]) -> list[Finding]:
-    found: list[Finding] = []
+def _until_error(facts: Iterator[Fact]) -> list[Fact]:
+    collected: list[Fact] = []
     with suppress(OSError):
-        found.extend(findings)
-    return found
+        collected.extend(facts)
+    return collected
 
 
 def _timer(name: str) -> Path:
     return ROOT / f"etc/systemd/system/timers.target.wants/raftd-backup@{name}.timer"
+
+
+def show_journal(name: str) -> str:
+    return f"journalctl -e -u raftd@{name}"
 
 
 def show_space(directory: Path) -> str:
@@ -57,25 +61,26 @@ def measure_space(directory: Path, used_bytes: int) -> tuple[int, int, int]:
     return free, max(used_bytes, min(total // 10, AMPLE_BYTES)), total
 
 
-def _space(name: str, directory: Path, used_bytes: int) -> Iterator[Finding]:
+def _space(directory: Path, used_bytes: int) -> Iterator[Fact]:
     free, wanted, total = measure_space(directory, used_bytes)
     if total and free < wanted:
         cause = (
             f"the disk has only {size(free)} of {size(total)} left; keep at least {size(wanted)}"
             " free"
         )
-        yield finding("disk-low", name, cause, show_space(directory), name)
+        yield Fact("disk-low", cause, show_space(directory))
 
 
-def _backups(name: str, now: float) -> Iterator[Finding]:
-    unit, directory = f"raftd-backup@{name}", ROOT / "var/backups/raftd" / name
+def _backups(name: str, now: float) -> Iterator[Fact]:
+    unit = f"raftd-backup@{name}"
+    directory = ROOT / "var/backups/raftd" / name
     with suppress(FileNotFoundError):
         age_s = now - (directory / ".failed").stat().st_mtime
         cause = f"the last backup failed {duration(int(age_s * 1000))} ago"
-        yield finding("backup-failed", name, cause, f"journalctl -e -u {unit}", name)
+        yield Fact("backup-failed", cause, f"journalctl -e -u {unit}")
     for stale in sorted(directory.glob("*Z.stale.db"))[-1:]:
         cause = f"the last backup, {stale.name}, may be missing acknowledged writes"
-        yield finding("backup-stale", name, cause, f"systemctl start {unit}", name)
+        yield Fact("backup-stale", cause, f"systemctl start {unit}")
     enabled = _timer(name).lstat().st_mtime
     newest = max((each.stat().st_mtime for each in directory.glob("*Z.db")), default=0.0)
     if any(ROOT.glob("etc/systemd/system/raftd-backup@*.timer*")):  # it may have another schedule
@@ -86,4 +91,4 @@ def _backups(name: str, now: float) -> Iterator[Finding]:
     if is_old:
         age = duration(int((now - (newest or enabled)) * 1000))
         cause = f"the backup timer has not saved an up-to-date backup for {age}"
-        yield finding("backup-old", name, cause, f"systemctl start {unit}", name)
+        yield Fact("backup-old", cause, f"systemctl start {unit}")

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 
 import trio
 
-from raftd.findings import Finding, finding
+from raftd.findings import Fact
 from raftd.node.admin.poll import poll
 from raftd.node.peers.peers import Peers
 from raftd.raft.view import View
@@ -33,20 +33,12 @@ class NewConnections:
         self._failures: dict[str, list[str]] = {}
         """The latest reasons for each member whose last probe failed."""
 
-    @property
-    def findings(self) -> list[Finding]:
-        own, found = self._state.name, []
-        for name, reasons in self._failures.items():
-            if len(reasons) >= FAILURES:
-                advice, command, host = "Check the firewalls", "nft list ruleset", name
-                if is_unresolved(reasons[-1]):
-                    advice, command, host = "Fix DNS or /etc/hosts", "editor /etc/hosts", own
-                cause = (
-                    f"{own} cannot open a new connection to {name} at {reasons[-1]}. The existing"
-                    f" connection works only until one of the two nodes restarts. {advice}"
-                )
-                found.append(finding("link-blocked", name, cause, command, host))
-        return found
+    def facts(self) -> list[Fact]:
+        return [
+            _blocked_link(self._state.name, name, reasons[-1])
+            for name, reasons in self._failures.items()
+            if len(reasons) >= FAILURES
+        ]
 
     async def run(self) -> None:
         while True:
@@ -64,3 +56,15 @@ class NewConnections:
         why = await self._connect(name)
         if why is not None and await poll(self._peers, [name], _CONTROL_S):
             failures[name] = [*self._failures.get(name, ()), why][-FAILURES:]
+
+
+def _blocked_link(own: str, peer: str, reason: str) -> Fact:
+    cause = (
+        f"{own} cannot open a new connection to {peer} at {reason}. The existing connection works"
+        " only until one of the two nodes restarts."
+    )
+    if is_unresolved(reason):
+        cause += " Fix DNS or /etc/hosts"
+        return Fact("link-blocked", cause, "editor /etc/hosts", subject=peer)
+    cause += " Check the firewalls"
+    return Fact("link-blocked", cause, "nft list ruleset", subject=peer, host=peer)

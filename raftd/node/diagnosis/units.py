@@ -1,4 +1,4 @@
-"""`examine`: findings about raftd's own systemd units on this host.
+"""`examine`: facts about raftd's own systemd units on this host.
 
 A failed agent has no key in the store, so only its host can report it. The node reads what others
 have left in /run, and starts no process:
@@ -19,7 +19,7 @@ from shlex import quote
 
 import msgspec
 
-from raftd.findings import Finding, finding
+from raftd.findings import Fact, Finding, by_host
 
 ROOT = Path("/")
 _AGENT = "raftd-elect@"
@@ -30,35 +30,36 @@ _CRASH_S = 30.0
 _LONGEST = 1000
 
 
-def examine(name: str, now: float) -> list[Finding]:
-    """Return the findings of the node `name`, if that node is a service of this host."""
-    found: list[Finding] = []
+def examine(name: str, now: float) -> list[Fact]:
+    """Return the facts for the node `name`, if that node is a service of this host."""
+    facts: list[Fact] = []
     if invocation(f"raftd@{name}.service"):
         with suppress(OSError):
-            found.extend(_failed_agents(name, now))
-            found.extend(_outdated(name))
-    return found
+            facts.extend(_failed_agents(now))
+            facts.extend(_outdated())
+    return facts
 
 
 def merged(findings: Sequence[Finding]) -> list[Finding]:
-    """Combine what several hosts report about the agents of one unit, because only one finding is
-    listed for each code and subject."""
-    hosts: dict[str, dict[str, list[str]]] = {}
-    for each in sorted(findings, key=lambda each: each.host or ""):
-        if each.code == "agent-failed":
-            hosts.setdefault(each.subject, {}).setdefault(each.cause, []).append(each.host or "")
-
-    def combined(first: Finding) -> Finding:
-        causes = hosts[first.subject]
-        parts = [f"on {', '.join(nodes)}: {cause}" for cause, nodes in causes.items()]
-        cause, host = f"the agent has failed {'; '.join(parts)}", min(min(causes.values()))
-        return msgspec.structs.replace(first, cause=cause, host=host)
-
-    return [combined(each) if each.code == "agent-failed" else each for each in findings]
+    """Return the findings, with one that lists the hosts for each unit whose agents have failed."""
+    others = []
+    failures: dict[str, list[Finding]] = {}
+    for reported in findings:
+        if reported.code == "agent-failed":
+            failures.setdefault(reported.subject, []).append(reported)
+        else:
+            others.append(reported)
+    return others + [_with_hosts(of_one_unit) for of_one_unit in failures.values()]
 
 
-def _failed_agents(name: str, now: float) -> Iterator[Finding]:
-    """Yield a finding for each failed agent. The cause has no hosts yet; `merged` adds them."""
+def _with_hosts(failures: list[Finding]) -> Finding:
+    failures = sorted(failures, key=lambda failure: failure.host or "")
+    causes = by_host((failure.host or "", failure.cause) for failure in failures)
+    return msgspec.structs.replace(failures[0], cause=f"the agent has failed {causes}")
+
+
+def _failed_agents(now: float) -> Iterator[Fact]:
+    """Yield a fact for each failed agent. The cause has no hosts yet; `merged` adds them."""
     failed = sorted(ROOT.glob(f"run/raftd-elect/{_AGENT}*.service.failed"))
     enabled = _enabled_agents() if failed else set()
     for file in failed:
@@ -75,7 +76,7 @@ def _failed_agents(name: str, now: float) -> Iterator[Finding]:
         unit = agent.removeprefix(_AGENT).removesuffix(".service")
         unit += "" if unit.endswith((".service", ".target")) else ".service"
         command = f"systemctl status {quote(agent)}"
-        yield finding("agent-failed", unit, reason[:_LONGEST], command, name)
+        yield Fact("agent-failed", reason[:_LONGEST], command, subject=unit)
 
 
 def _enabled_agents() -> set[str]:
@@ -85,7 +86,7 @@ def _enabled_agents() -> set[str]:
     return {link.name for each in patterns for link in ROOT.glob(f"{each}/{_AGENT}*")}
 
 
-def _outdated(name: str) -> Iterator[Finding]:
+def _outdated() -> Iterator[Fact]:
     links = sorted(ROOT.glob("run/raftd-outdated/*.service"))
     units = [link.name for link in links if str(link.readlink()) == invocation(link.name)]
     if not units:
@@ -93,11 +94,11 @@ def _outdated(name: str) -> Iterator[Finding]:
     cause = f"outdated libraries are still in use by {', '.join(units)}"
     fences = [each for each in units if each.startswith("raftd-fence@")]
     if all(each.startswith("raftd@") for each in units):
-        yield finding("restart-pending", name, cause, "raftctl restart", name)
+        yield Fact("restart-pending", cause, "raftctl restart")
         return
     steps = ["raftctl drain", *(f"systemctl restart {quote(each)}" for each in fences)]
     cause += ". To load the new ones, move the services off this host at a convenient time"
-    yield finding("restart-pending", name, cause, " && ".join([*steps, "raftctl undrain"]), name)
+    yield Fact("restart-pending", cause, " && ".join([*steps, "raftctl undrain"]))
 
 
 def invocation(unit: str) -> str:

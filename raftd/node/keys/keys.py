@@ -5,10 +5,12 @@ In a cluster without own keys, it only waits.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import suppress
 
 import trio
 
+from raftd.findings import Fact
 from raftd.node.admin.members import Members
 from raftd.node.core import Core
 from raftd.node.keys.joining import Joining
@@ -44,11 +46,14 @@ class Keys:
         self._asked: set[str] = set()
         self.joining = Joining(core, peers.trusted, members, settings)
 
-    def warnings(self) -> dict[str, str | None]:
-        """Return what a promotion or a key rotation is waiting for, by finding code."""
+    def facts(self) -> Iterator[Fact]:
+        """Report what a promotion or a key rotation is waiting for."""
         if self._renewal is None:
-            return {}
-        return {"member-warning": self._promotion_waits(), "certificate": self._renewal.warning}
+            return
+        if cause := self._promotion_waits():
+            yield Fact("member-warning", cause)
+        if self._renewal.warning:
+            yield Fact("certificate", self._renewal.warning)
 
     async def run(self) -> None:
         if self._trusted.roster is None:

@@ -7,7 +7,7 @@ whether this node accepts it.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 
 import msgspec
@@ -15,6 +15,7 @@ import trio
 
 from raftd.config.credentials import CredentialsError
 from raftd.errors import Refused
+from raftd.findings import Fact
 from raftd.journal import events
 from raftd.node.core import Core
 from raftd.node.keys.keyring import KeyStore
@@ -94,18 +95,19 @@ class Peers:
         self._foreign_call: tuple[str, float] | None = None
         """The sender and time of the last request from a non-member with another cluster ID."""
 
-    def warnings(self) -> dict[str, str | None]:
-        """Return a warning, by finding code, while another cluster calls this node."""
+    def facts(self) -> Iterator[Fact]:
+        """Report that another cluster calls this node."""
         if self._foreign_call is None:
-            return {}
+            return
         sender, time = self._foreign_call
         if trio.current_time() - time > FOREIGN_CALL_S:
-            return {}
-        return {
-            "member-warning": f"{sender} belongs to another cluster, but counts this node as a"
-            " member. After a restore or recovery, stop all nodes that have their old data, or"
-            " services can run in both clusters (split-brain)"
-        }
+            return
+        cause = (
+            f"{sender} belongs to another cluster, but counts this node as a member. After a"
+            " restore or recovery, stop all nodes that have their old data, or services can run in"
+            " both clusters (split-brain)"
+        )
+        yield Fact("member-warning", cause)
 
     def set_address(self, name: str, address: str) -> None:
         self._network.set_peer(name, address)

@@ -43,7 +43,7 @@ def test_a_strict_drain_succeeds_after_the_services_have_moved(raftctl):
 
 @pytest.mark.parametrize("node", ["node1", "node2"])
 def test_a_strict_drain_warns_if_the_node_may_not_come_back(raftctl, fake_node, node):
-    blocked = findings.make("link-blocked", "warning", node, "cause", "")
+    blocked = findings.make("link-blocked", node, "cause", "")
     fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [blocked]}}
     result = raftctl(*STRICT)
     assert (result.code, "node1 may not come back" in result.err) == (0, node == "node1")

@@ -229,7 +229,7 @@ def test_the_turn_of_a_reboot_never_expires(cluster, raftctl):
     "code", ["next-start-fails", "link-blocked", "data-deleted", "unit-not-enabled"]
 )
 def test_a_host_whose_node_would_not_come_back_refuses_to_reboot(cluster, raftctl, code):
-    finding = findings.make(code, "warning", "node1", "the cause", "the command", "node1")
+    finding = findings.make(code, "node1", "the cause", "the command", "node1")
     cluster.status["findings"] = [finding | {"blocks_reboot": True}]
     assert (raftctl(*NEEDED).code, cluster.done) == (6, [])
 

@@ -78,13 +78,13 @@ def test_a_waiting_restart_lets_the_timer_finish_this_hosts_reboot(cluster, raft
 
 def test_a_restart_waits_for_the_etcd_port_of_another_node(cluster, raftctl):
     for node, code in ("node2", 6), ("node1", 0):
-        cluster.status["findings"] = [findings.make("port-waiting", "warning", node, "cause", "")]
+        cluster.status["findings"] = [findings.make("port-waiting", node, "cause", "")]
         assert (raftctl("restart", "--wait", "10s").code, bool(cluster.done)) == (code, not code)
 
 
 @pytest.mark.parametrize("code", ["port-waiting", "member-warning"])
 def test_a_restart_that_closes_a_port_fails_and_keeps_the_turn(cluster, raftctl, code):
-    closed = [findings.make(code, "warning", "node1", "cannot listen", "")]
+    closed = [findings.make(code, "node1", "cannot listen", "")]
     cluster.restart = lambda _: cluster.status.update(findings=closed)
     result = raftctl("restart")
     assert (result.code, cluster.done) == (1, ["take"])
@@ -135,7 +135,7 @@ def test_only_a_definite_obstacle_on_this_host_prevents_a_restart(cluster, raftc
         ("next-start-unknown", False, 0),
         ("unit-not-enabled", True, 0),
     ):
-        found = findings.make(code, "warning", "node1", "the cause", "the command", "node1")
+        found = findings.make(code, "node1", "the cause", "the command", "node1")
         cluster.status["findings"] = [found | {"blocks_reboot": is_here, "muted": True}]
         cluster.done.clear()
         assert (raftctl("restart").code, bool(cluster.done)) == (status, not status), code
@@ -149,7 +149,7 @@ def test_a_node_is_not_restarted_if_another_host_takes_the_turn_first(cluster, r
 
 
 def test_an_obstacle_that_appears_while_the_turn_is_taken_prevents_the_restart(cluster, raftctl):
-    finding = findings.make("next-start-fails", "warning", "node1", "cause", "command", "node1")
+    finding = findings.make("next-start-fails", "node1", "cause", "command", "node1")
     obstacles = [finding | {"blocks_reboot": True}]
     cluster.before_next_txn(lambda: cluster.status.update(findings=obstacles))
     assert (raftctl("restart").code, cluster.done) == (6, ["take", "free"])

@@ -212,6 +212,6 @@ def test_a_service_without_a_queue_is_listed_as_down(raftctl, fake_node, has_oth
     cluster = Cluster(fake_node)
     if not has_others:
         cluster.units.clear()
-    down = findings.make("service-down", "critical", "web.service", "the service is down", "")
+    down = findings.make("service-down", "web.service", "the service is down", "")
     fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [down]}}
     assert "web.service: the service is down" in raftctl("units").text

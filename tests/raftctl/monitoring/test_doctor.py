@@ -9,9 +9,9 @@ from raftd.ha.cluster import findings
 from tests.support import canned
 from tests.support.fake_daemon import SILENCE
 
-JOB = findings.make("job-failed", "warning", "a\x1b[2J", "it failed", "journalctl", "node2")
-DOWN = findings.make("service-down", "critical", "web.service", "runs nowhere", "raftctl units")
-BLIND = findings.make("not-ready", "warning", "node1", "cannot serve clients", "raftctl doctor")
+JOB = findings.make("job-failed", "a\x1b[2J", "it failed", "journalctl", "node2")
+DOWN = findings.make("service-down", "web.service", "runs nowhere", "raftctl units")
+BLIND = findings.make("not-ready", "node1", "cannot serve clients", "raftctl doctor")
 
 
 @pytest.mark.parametrize(
@@ -21,7 +21,7 @@ BLIND = findings.make("not-ready", "warning", "node1", "cannot serve clients", "
         ([JOB], 1, "  it failed\n  Next, on node2: journalctl\n"),
         ([DOWN, JOB], 2, "CRITICAL service-down web.service\n"),
         ([JOB, BLIND], 3, "\nThe state of services and jobs is unknown. "),
-        ([DOWN, BLIND], 2, "WARNING not-ready node1\n"),
+        ([DOWN, BLIND], 2, "WARNING not-ready node1 (blocks a reboot of this host)\n"),
     ],
 )
 def test_doctor_and_status_report_the_same_findings(daemon, raftctl, found, code, words):

@@ -27,7 +27,7 @@ def keys(daemon):
 
 @pytest.fixture(autouse=True)
 def status(daemon):
-    status = canned.healthy() | {"findings": [make(LOCAL, "warning", "db.service", "stays", "ls")]}
+    status = canned.healthy() | {"findings": [make(LOCAL, "db.service", "stays", "ls")]}
     for each in status["members"]:
         each["version"] = "0.10.0"
     daemon.answers["GetStatus"] = lambda _: {"status": status}
@@ -121,7 +121,7 @@ def test_a_muted_warning_stays_visible_and_hides_no_other(raftctl, status):
     assert result(raftctl, "status", "--check")["reason"].endswith("failure; 1 muted warning")
     assert result(raftctl, "doctor")["findings"] == status["findings"]
     assert "db.service  (muted) stays" in raftctl("status").text
-    status["findings"].append(make("job-failed", "warning", "report", "failed", "ls"))
+    status["findings"].append(make("job-failed", "report", "failed", "ls"))
     assert raftctl("status", "--check")[:2] == (1, b"RAFTD WARNING: report: failed\n")
     done = raftctl("doctor")
     heads = ["WARNING job-failed report", f"(muted) WARNING {LOCAL} db.service"]

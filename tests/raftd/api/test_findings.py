@@ -9,11 +9,12 @@ import msgspec
 import pytest
 import trio
 
-from raftd.findings import CODES, finding
+from raftd.findings import Fact
 from raftd.node.admin.status import Status
 from raftd.node.diagnosis import host as files
 from raftd.storage.disk import DiskFull
 from raftd.wire.client_messages import ReportRequest
+from raftd.workloads.finding_codes import CODES, STOPPED_NODE_CODES, Blocks
 from tests.raftd.api.findings import found, health, later
 from tests.raftd.node.cluster import running
 from tests.raftd.node.faults import failing
@@ -90,14 +91,13 @@ async def test_a_blocked_link_blocks_a_reboot_although_another_node_reports_the_
     """Neither n1 nor n2 can open a connection to n3. A status keeps only one finding for each code
     and subject, and at n2 that must be n2's own, because only that one blocks a reboot of n2."""
 
-    async def link_to_n3_is_blocked(_is_local):
-        await trio.lowlevel.checkpoint()
-        return [finding("link-blocked", "n3", "cannot open a new connection", "nft list ruleset")]
+    def link_to_n3_is_blocked():
+        return [Fact("link-blocked", "cannot open a new connection", subject="n3")]
 
     async with running(tmp_path) as cluster:
         await cluster.leader()
         for name in ("n1", "n2"):
-            cluster[name].node.examination.rehearse = link_to_n3_is_blocked
+            cluster[name].node.examination.add_source(link_to_n3_is_blocked)
         for host in cluster.hosts.values():
             assert (await found(host))["link-blocked", "n3"].blocks_reboot, host.name
 
@@ -217,7 +217,9 @@ def test_old_failed_and_stale_backups_are_reported(tmp_path, monkeypatch):
 
 def test_the_manual_has_each_code_with_its_severity_and_whether_it_blocks():
     page = (REPOSITORY / "docs/reference/findings.md").read_text()
-    page = page.partition("## If the node does not respond")[0]
     entry = r"^### ([a-z-]+)\n\nSeverity: (warning|critical)\.( Blocks a reboot\.)?$"
     rows = re.findall(entry, page, re.MULTILINE)
-    assert {code: (severity, bool(blocks)) for code, severity, blocks in rows} == CODES
+    assert {code: (severity, bool(blocks)) for code, severity, blocks in rows} == {
+        code: (kind.severity, kind.blocks is not Blocks.NO_HOST)
+        for code, kind in (CODES | STOPPED_NODE_CODES).items()
+    }

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from raftd.api.api import Api
 from raftd.api.base.access import DAEMON
 from raftd.api.diagnosis.disks import findings
+from raftd.findings import ordered
 from raftd.workloads import agents, disks
 from raftd.workloads.condition import Service
 from tests.raftd.ha.disk_host import BOTH, CLUSTER, IN_SYNC, RECORD, random_view
@@ -21,7 +22,7 @@ UNITS = {"app.service": Service([], {1: agents.Report(units=(disks.unit_of("shop
 
 def examine(disk, responding=BOTH):
     status = SimpleNamespace(node="node1", cluster_id=CLUSTER, responding=responding)
-    return {each.code: each for each in findings("shop", disk, UNITS, status)}
+    return {each.code: each for each in ordered(findings("shop", disk, UNITS, status), "node1")}
 
 
 def test_a_disk_is_healthy_only_with_evidence_of_two_current_copies():

@@ -49,9 +49,11 @@ async def test_random_mutes_change_only_the_mark(autojump_clock, tmp_path, monke
                 records[key] = dice.choice(dice.choice([CURRENT, INEFFECTIVE]))
                 await host.put("raftd/mutes/" + "".join(key), records[key])
                 for subject in sorted(SUFFIXES[""]):
-                    each = finding(code, subject, "cause", "command", blocks=dice.random() < 0.8)
+                    each = finding(
+                        code, subject, "cause", "command", involved=[dice.choice(["n1", "n2"])]
+                    )
                     made.append(replace(each, severity=CRITICAL) if dice.random() < 0.2 else each)
-            before = replace(before, findings=ordered(made))
+            before = replace(before, findings=ordered(made, "n1"))
             covered = {
                 (code, subject, WARNING)
                 for (code, suffix), value in records.items()

@@ -36,7 +36,7 @@ class Running:
 
     def codes(self):
         config = SimpleNamespace(name="a", etcd=Etcd())
-        found = data_files.findings(config, self.disk, self.state, KeyStore(self.path))
+        found = data_files.facts(config, self.disk, self.state, KeyStore(self.path))
         return [each.code for each in found]
 
     def append(self, count):

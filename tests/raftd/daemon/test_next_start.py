@@ -28,7 +28,7 @@ def codes(tmp_path):
     certificates.make(tmp_path / "tls", "a")
     running = config.load(tmp_path / "a.toml")
     start, in_use = NextStart(running, MEMBERS), credentials.load(running.tls, "a")
-    return lambda: [each.code for each in start.findings(MEMBERS, KeyStore(tmp_path), in_use)]
+    return lambda: [each.code for each in start.facts(MEMBERS, KeyStore(tmp_path), in_use)]
 
 
 def test_an_edit_is_reported_only_if_it_endangers_the_next_start(tmp_path, codes):
@@ -81,10 +81,10 @@ def root(tmp_path, monkeypatch):
 
 
 def test_only_a_service_in_a_cluster_must_be_enabled(root, monkeypatch):
-    assert [each.code for each in enablement.findings("a", is_alone=False)] == ["unit-not-enabled"]
-    assert [*enablement.findings("a", is_alone=True)] == []
+    assert [each.code for each in enablement.facts(is_alone=False)] == ["unit-not-enabled"]
+    assert [*enablement.facts(is_alone=True)] == []
     monkeypatch.setenv("INVOCATION_ID", "of a terminal")
-    assert [*enablement.findings("a", is_alone=False)] == []
+    assert [*enablement.facts(is_alone=False)] == []
 
 
 @pytest.mark.system
@@ -106,7 +106,7 @@ def test_the_finding_agrees_with_systemd_and_its_command_is_the_repair(root):
             run(f"systemctl {rng.choice(['disable', 'mask', 'enable --runtime'])} '{unit}'")
         for is_repaired in (False, True):
             states = {run(f"systemctl is-enabled '{each}'").stdout for each in UNITS}
-            found = [*enablement.findings("a", is_alone=False)]
+            found = [*enablement.facts(is_alone=False)]
             assert (not found) == (states == {"enabled\n"}) >= is_repaired, states
             for each in found:
                 run(each.command)
@@ -132,10 +132,10 @@ async def test_only_a_lasting_block_of_new_connections_is_reported(
     for network in ["down", "works"] * 10:  # noqa: B007 - the fakes read it
         for _ in range(rng.randint(2, 60)):
             await trio.sleep(1)
-            assert probes.findings == []
+            assert probes.facts() == []
     network = "blocks new connections"
     await trio.sleep(45)
-    assert [(each.code, each.subject) for each in probes.findings] == [("link-blocked", "b")]
+    assert [(each.code, each.subject) for each in probes.facts()] == [("link-blocked", "b")]
     network = "works"
     await trio.sleep(15)
-    assert probes.findings == []
+    assert probes.facts() == []

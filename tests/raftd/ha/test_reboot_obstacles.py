@@ -17,7 +17,7 @@ HOST = SimpleNamespace(
 
 
 def test_a_disabled_unit_prevents_a_reboot_but_not_a_restart():
-    found = findings.make("unit-not-enabled", "warning", "node1", "the cause", "the command")
+    found = findings.make("unit-not-enabled", "node1", "the cause", "the command")
     status = canned.healthy() | {"findings": [found | {"blocks_reboot": True, "muted": True}]}
     comeback.check(status, HOST, reboots=False)
     with pytest.raises(Failure, match=r"the cause.*the command"):

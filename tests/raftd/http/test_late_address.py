@@ -36,7 +36,7 @@ class Host(Listener):
 
     async def after(self, seconds):
         await trio.sleep(seconds)
-        return [*self.bound], [*self.warnings()]
+        return [*self.bound], [fact.code for fact in self.facts()]
 
 
 @pytest.fixture
@@ -54,7 +54,9 @@ async def test_the_port_waits_two_minutes_and_then_falls_back(host, known):
     host.start()
     assert await host.after(119) == ([], ["port-waiting"])
     assert await host.after(2) == ([EVERY], ["port-exposed"])
-    assert "is open on all interfaces" in host.warnings()["port-exposed"]
+    (exposed,) = host.facts()
+    assert exposed.code == "port-exposed"
+    assert "is open on all interfaces" in exposed.cause
     host.known = [OWN]
     host.local.add(OWN)
     assert await host.after(61) == ([OWN], [])

@@ -33,7 +33,7 @@ def reading(seconds, commits):
         "writable": False,
         "reason": NAME,
         "members": [{"name": f"n{n}", "role": "follower", "reachable": n < 8} for n in range(9)],
-        "findings": [findings.make("job-failed", "warning", NAME, NAME, "")] * 30,
+        "findings": [findings.make("job-failed", NAME, NAME, "")] * 30,
     }
     return Reading({"metrics": samples.metrics(), "status": status})
 

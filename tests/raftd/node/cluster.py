@@ -13,6 +13,7 @@ import msgspec
 import trio
 
 from raftd.config.credentials import CredentialsError
+from raftd.findings import Fact
 from raftd.node.core import NodeSettings
 from raftd.node.node import Node
 from raftd.raft.configuration import Configuration
@@ -249,7 +250,9 @@ class Host:
                         self._settings,
                         rng=random.Random(f"{self.name}{self.disk.identity.starts}"),
                         wall_clock=lambda: NOON + trio.current_time() + self.clock_error,
-                        warnings=lambda: {"certificate": self.warning},
+                        network_facts=lambda: (
+                            [Fact("certificate", self.warning)] if self.warning else []
+                        ),
                     )
                     await self.node.run(task_status=task_status)
         except* Killed:

@@ -6,8 +6,13 @@ import pytest
 
 from raftd.findings import ordered
 from raftd.node.diagnosis import units
+from raftd.node.diagnosis.examination import finding_of
 
 AGENT = "raftd-elect@web.service"
+
+
+def examine(node, now):
+    return [finding_of(fact, node) for fact in units.examine(node, now)]
 
 
 def link(path, target):
@@ -28,12 +33,12 @@ def root(tmp_path, monkeypatch):
 def test_one_finding_has_the_reasons_of_all_hosts_whose_agent_is_enabled(root):
     note = root / f"run/raftd-elect/{AGENT}.failed"
     note.write_text("6\nit is masked\n")
-    assert units.examine("a", 0) == []
+    assert examine("a", 0) == []
     link(root / "etc/systemd/system/raftd.target.wants" / AGENT, "/nowhere")
-    assert units.examine("not-a-service", 0) == []
-    found = units.examine("c", 0) + units.examine("b", 0)
+    assert examine("not-a-service", 0) == []
+    found = examine("c", 0) + examine("b", 0)
     note.write_text("1\nruns here since noon\n")
-    (merged,) = ordered(units.merged(found + units.examine("a", 0)))
+    (merged,) = ordered(units.merged(found + examine("a", 0)), "a")
     assert (merged.code, merged.subject, merged.host) == ("agent-failed", "web.service", "a")
     reasons = "on a: exited with status 1; on b, c: it is masked"
     assert merged.cause == f"the agent has failed {reasons}"
@@ -45,7 +50,7 @@ def test_a_running_agent_is_reported_only_while_it_keeps_crashing(root, status, 
     note.write_text(f"{status}\n\n")
     link(root / "etc/systemd/system/raftd.target.wants" / AGENT, "/nowhere")
     link(root / f"run/systemd/units/invocation:{AGENT}", "second")
-    assert len(units.examine("a", note.stat().st_mtime + age_s)) == count
+    assert len(examine("a", note.stat().st_mtime + age_s)) == count
 
 
 def test_old_libraries_are_reported_until_the_unit_has_restarted(root):
@@ -55,7 +60,7 @@ def test_old_libraries_are_reported_until_the_unit_has_restarted(root):
         link(root / "run/raftd-outdated" / unit, "first")
     steps = f"raftctl drain && systemctl restart {fence} && raftctl undrain"
     for unit, command in ((fence, steps), ("raftd@a.service", "raftctl restart")):
-        (found,) = units.examine("a", 0)
+        (found,) = examine("a", 0)
         assert (found.command, unit in found.cause) == (command, True)
         link(root / f"run/systemd/units/invocation:{unit}", "second")
-    assert units.examine("a", 0) == []
+    assert examine("a", 0) == []

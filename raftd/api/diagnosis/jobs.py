@@ -1,0 +1,76 @@
+"""Findings about scheduled jobs."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from shlex import quote
+
+from raftd.api.diagnosis.reading import Workloads
+from raftd.findings import Finding, finding
+from raftd.node.admin.reports import ClusterStatus
+from raftd.quantities import duration
+from raftd.workloads import jobs
+from raftd.workloads.jobs import SUCCESS, Run, Sighting
+from raftd.workloads.keys import JOBS
+
+
+def findings(workloads: Workloads, status: ClusterStatus, now_ms: int) -> Iterator[Finding]:
+    for job, run in workloads.jobs.items():
+        lost = jobs.why_lost(run, _sighting(run, workloads, status))
+        yield from _job(job, run._replace(lost=lost), now_ms)
+    for key in workloads.damaged:
+        if key.startswith(JOBS):
+            job = key.removeprefix(JOBS)
+            cause = f"the value of {key} is invalid"
+            yield finding("job-failed", job, cause, _delete_command(job))
+
+
+def _delete_command(job: str) -> str:
+    return f"raftctl kv delete {quote(JOBS + job)}"
+
+
+def _job(job: str, run: Run, now_ms: int) -> Iterator[Finding]:
+    age = duration(abs(now_ms - run.started_ms))
+    which = f"the run that started on {run.node} {age} ago"
+    if run.lost:
+        cause = (
+            f"{which} has no recorded result: {run.lost}. To repeat the run, delete its record and"
+            " start the job again"
+        )
+        yield finding("job-lost", job, cause, _delete_command(job))
+    elif run.result not in {None, SUCCESS}:
+        command = f"journalctl --since @{run.started_ms // 1000}"
+        yield finding("job-failed", job, f"{which} failed: {run.result}", command, run.node)
+    if jobs.is_overdue(run, now_ms):
+        cause = f"the job has not run for {age}; its period is {duration(run.every_ms)}"
+        yield finding("job-overdue", job, cause, "systemctl list-timers --all")
+    elif jobs.is_in_the_future(run, now_ms, run.every_ms):
+        cause = f"the job cannot run: a wrong clock puts its last start {age} in the future"
+        yield finding("job-failed", job, cause, _delete_command(job))
+
+
+def _sighting(run: Run, workloads: Workloads, status: ClusterStatus) -> Sighting:
+    member = next((member for member in status.members if member.name == run.node), None)
+    if member is None:
+        return Sighting(is_member=False)
+    boot = workloads.boots.get(run.node)
+    return Sighting(
+        silent_ms=0 if member.reachable else member.last_contact_ms or 0,
+        boot=boot.value.decode(errors="replace") if boot and boot.modified > run.revision else "",
+        is_alive=False if run.node == status.node and _has_ended(run.process) else None,
+    )
+
+
+def _has_ended(process: str) -> bool:
+    """Return whether the process has exited. One in another PID namespace counts as running."""
+    space, _, pid = process.partition(":")
+    with suppress(OSError, ValueError, OverflowError):
+        if int(space) == Path("/proc/self/ns/pid").stat().st_ino:
+            try:
+                os.kill(int(pid), 0)
+            except ProcessLookupError:
+                return True
+    return False

@@ -1,0 +1,183 @@
+"""Findings about the configuration, the data and the addresses of an elected service."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from raftd.api.diagnosis.service_facts import SHOW_FENCES, ServiceFacts
+from raftd.findings import Finding, by_host, finding
+from raftd.workloads import agents
+from raftd.workloads.agents import FENCE_MISSING, UNFENCED, Report
+from raftd.workloads.condition import Service
+
+
+class _Problem(NamedTuple):
+    node: str
+    text: str
+
+
+def findings(facts: ServiceFacts) -> Iterator[Finding]:
+    yield from _foreign_disks(facts)
+    if not facts.has_working_holder:
+        return
+    yield from _address_conflicts(facts)
+    yield from _unreachable_addresses(facts)
+    yield from _unfenced(facts)
+    yield from _local_data(facts)
+    yield from _unprotected_workloads(facts)
+    yield from _unprotected_slices(facts)
+    yield from _differing_standbys(facts)
+    yield from _configuration(facts)
+
+
+def unused_files(units: Mapping[str, Service]) -> Iterator[Finding]:
+    """Report the settings files that belong to no elected unit on any host."""
+    hosts: dict[str, set[str]] = {}
+    for service in units.values():
+        for candidate in service.candidates:
+            for file in service.report(candidate).unused_files:
+                hosts.setdefault(file, set()).add(candidate.node)
+    for file, nodes in hosts.items():
+        name = file.removesuffix(".toml")
+        if name not in units and f"{name}.service" not in units:
+            cause = (
+                f"this file in /etc/raftd/units on {', '.join(sorted(nodes))} has no effect: no"
+                " elected unit has its name. Rename the file and reload the agent, or remove it"
+            )
+            yield finding("settings-unused", file, cause, "raftctl units", min(nodes))
+
+
+def _foreign_disks(facts: ServiceFacts) -> Iterator[Finding]:
+    for candidate in facts.service.candidates:
+        if units := facts.service.report(candidate).foreign_disks:
+            cause = (
+                "the service uses a DRBD resource that raftd does not manage"
+                f" ({', '.join(units)}), so a failover can lose acknowledged writes. See"
+                " ha/disks.md in raftd's manual"
+            )
+            yield finding("replica-setup", facts.unit, cause, "drbdadm dump all", candidate.node)
+
+
+def _address_conflicts(facts: ServiceFacts) -> Iterator[Finding]:
+    if conflicts := facts.holder_report.conflicts:
+        node = facts.holder.node
+        others = "; ".join(f"the device {mac} also has {ip}" for ip, mac in conflicts)
+        cause = f"the service runs on {node}, but {others}"
+        yield finding("address-conflict", facts.unit, cause, "ip neighbour", node)
+
+
+def _unreachable_addresses(facts: ServiceFacts) -> Iterator[Finding]:
+    holder = facts.holder
+    report_of = facts.service.report
+    probers = [other for other in facts.standbys if report_of(other).probed_lease == holder.lease]
+    faults = []
+    for ip, control in facts.holder_report.control_of.items():
+        nodes = sorted(prober.node for prober in probers if ip in report_of(prober).unreachable)
+        if nodes:
+            names = " and ".join(nodes)
+            faults.append(f"{names} can reach {holder.node} at {control}, but not at {ip}")
+    if faults:
+        cause = (
+            f"a floating address is unreachable: {'; '.join(faults)}. Allow the address in the"
+            " firewall, and in the anti-spoofing filter of the hypervisor, switch or cloud."
+            " See ha/addresses.md in raftd's manual"
+        )
+        yield finding("address-unreachable", facts.unit, cause, "ip neighbour", probers[0].node)
+
+
+def _unfenced(facts: ServiceFacts) -> Iterator[Finding]:
+    if facts.holder_report.fence in {UNFENCED, FENCE_MISSING} and facts.service.says_it_runs:
+        node = facts.holder.node
+        cause = (
+            f"the service runs on {node} without the fencing that its configuration requires."
+            " Make sure that a raftd-fence@ service works on that host, then restart the set"
+        )
+        yield finding("service-unfenced", facts.unit, cause, SHOW_FENCES, node)
+
+
+def _local_data(facts: ServiceFacts) -> Iterator[Finding]:
+    paths = facts.holder_report.local_data
+    if paths and facts.service.standbys:
+        node = facts.holder.node
+        cause = (
+            f"{agents.local_data_advice(paths, node)}. If each host should have"
+            f" its own data, run `raftctl mute service-local-data {facts.quoted_unit}`"
+        )
+        yield finding("service-local-data", facts.unit, cause, _show_set(facts), node)
+
+
+def _unprotected_workloads(facts: ServiceFacts) -> Iterator[Finding]:
+    """Report the hosts on which a container could outlive the lock."""
+    problems = []
+    for node, report in _reports(facts):
+        problems += [_Problem(node, text) for text in report.unprotected]
+    if problems:
+        cause = (
+            f"the service could run on two hosts; {by_host(problems)}."
+            " See ha/containers.md in raftd's manual"
+        )
+        command = f"systemctl cat {facts.quoted_unit}"
+        yield finding("service-unprotected", facts.unit, cause, command, problems[0].node)
+
+
+def _unprotected_slices(facts: ServiceFacts) -> Iterator[Finding]:
+    """Report the agents that are too old to kill a slice of the set."""
+    units: set[str] = set()
+    outdated = []
+    for node, report in _reports(facts):
+        units.update(report.units)
+        if report.phase and not report.kills_slices:
+            outdated.append(node)
+    # A standby without a report may have just joined. A holder without one runs a 0.2 agent.
+    if facts.service.says_it_runs and not facts.holder_report.phase:
+        outdated.append(facts.holder.node)
+    if outdated and any(unit.endswith(".slice") for unit in units):
+        cause = (
+            f"the service could run on two hosts, because the agent on {', '.join(outdated)}"
+            " is older than 0.4 and does not kill the set's slice. Upgrade raftd there, then"
+            " reload the agent"
+        )
+        command = f"systemctl reload {facts.quoted_agent}"
+        yield finding("service-unprotected", facts.unit, cause, command, outdated[0])
+
+
+def _differing_standbys(facts: ServiceFacts) -> Iterator[Finding]:
+    problems = []
+    for standby in facts.standbys:
+        differences = agents.differences(facts.holder_report, facts.service.report(standby))
+        if differences:
+            problems.append(_Problem(standby.node, " and ".join(differences)))
+    if problems:
+        listed = "; ".join(f"on {node}: {text}" for node, text in problems)
+        cause = f"the set differs from the one on {facts.holder.node}; {listed}"
+        yield finding("standby-differs", facts.unit, cause, _show_set(facts), problems[0].node)
+
+
+def _configuration(facts: ServiceFacts) -> Iterator[Finding]:
+    problems = []
+    warnings = []
+    for node, report in _reports(facts):
+        if report.settings:
+            problems.append(_Problem(node, report.settings))
+        warnings += [_Problem(node, text) for text in report.warnings]
+    obstacles = facts.holder_report.obstacles
+    if obstacles and facts.service.says_it_runs:
+        text = f"a restart would fail: {', '.join(obstacles)}"
+        problems.append(_Problem(facts.holder.node, text))
+    parts = [f"on {node}: {text}" for node, text in problems]
+    if warnings:
+        parts.append(by_host(warnings))
+    if parts:
+        host = (problems or warnings)[0].node
+        yield finding("service-setup", facts.unit, "; ".join(parts), _show_set(facts), host)
+
+
+def _reports(facts: ServiceFacts) -> Iterator[tuple[str, Report]]:
+    """Yield the node and the report of the holder, and of each standby that responds."""
+    for candidate in (facts.holder, *facts.standbys):
+        yield candidate.node, facts.service.report(candidate)
+
+
+def _show_set(facts: ServiceFacts) -> str:
+    return f"raftctl units show {facts.quoted_unit}"
