@@ -83,6 +83,8 @@ def run(cluster: Cluster, options: argparse.Namespace, directory: Path) -> Count
     verdicts: Counter[str] = Counter()
     earlier: list[damages.Damage] = []
     log = ""
+    ran = 0
+    parsed = 0
     for number in range(1, options.count + 1):
         chance, start = random.Random(f"{options.seed} {number}"), time.monotonic()
         node, among = chance.choice([*matching(cluster, options.only).items()])
@@ -97,11 +99,15 @@ def run(cluster: Cluster, options: argparse.Namespace, directory: Path) -> Count
         verdicts[verdict] += 1
         codes, seconds = ", ".join(sorted(trial.codes)) or "OK", time.monotonic() - start
         line = f"{number:2} {node} {damage}: {verdict}{reason} ({codes}; {seconds:.0f} s)"
+        line = "\n    ".join([line, *trial.advice.ran])
+        ran += len(trial.advice.ran)
+        parsed += len(trial.advice.parsed)
         say(line)
         log += f"{line}{textwrap.indent(trial.report, '    ')}\n"
         (directory / "findings").write_text(log)
         if verdict == VIOLATION:
             cluster.restore()
+    say(f"suggested commands: ran {ran}, parsed {parsed}")
     return verdicts
 
 

@@ -22,7 +22,7 @@ CREDENTIALS = ("tokens", "ca")
 SERVICE = "nginx.service"
 AGENT = f"raftd-elect@{SERVICE}"
 _ADDRESS = "192.0.2.10"
-_TTL_S = 17
+TTL_S = 17
 """This is not the default, so it shows whether an agent has its settings."""
 _LINGERING = {"elections-frequent", "disk-slow"}
 """Reboots and a busy machine cause these findings, which last for minutes."""
@@ -84,7 +84,7 @@ class Cluster:
             host.until("test $(ls /var/lib/raftd/*/wal/*.seg | wc -l) -ge 3")
             host.sh(
                 f"raftctl --timeout=30 units add {SERVICE} --address {_ADDRESS}/24"
-                f" --ttl {_TTL_S}s --check 'http://127.0.0.1/?check'"
+                f" --ttl {TTL_S}s --check 'http://127.0.0.1/?check'"
             )
         self.wait_for_ok("after the setup")
         if not has_ca:
@@ -118,6 +118,15 @@ class Cluster:
                 raise Failed(f"the status is not OK {when}{summary(found)}")
             time.sleep(1)
 
+    def service_runs(self, hosts: list[Machine]) -> set[str]:
+        """Return systemd's ID of the service's current run on each host that serves the address."""
+        script = (
+            f"{_CURL} http://{_ADDRESS}/ | cmp -s - /var/www/html/index.html"
+            f" && systemctl show --value --property=InvocationID {SERVICE}"
+        )
+        results = [host.run("sh", "-c", script, check=False) for host in hosts]
+        return {result.stdout for result in results if result.returncode == 0}
+
     def reboot(self, node: str, *, cuts_power: bool) -> None:
         host = self.hosts[node]
         if cuts_power:
@@ -143,7 +152,7 @@ class Cluster:
         host.until(f"raftctl --timeout=30 units move {SERVICE} {node}")
         others[0].until(f"{_CURL} http://{_ADDRESS}/ | grep -x {node}")
         shown = json.loads(others[0].until(f"raftctl -o json units show {SERVICE}"))
-        if shown["holder_ttl_ms"] != _TTL_S * 1000:
+        if shown["holder_ttl_ms"] != TTL_S * 1000:
             raise Failed(f"the set has lost its settings: the TTL is {shown['holder_ttl_ms']} ms")
         host.until("grep -F '?check' /var/log/nginx/access.log")
         if any(each.has_processes(SERVICE) for each in others):

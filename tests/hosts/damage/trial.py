@@ -3,12 +3,15 @@
 1. If the status stays OK, the host's node and its set work after a reboot.
 2. Otherwise, all hosts report the damaged host within NOTICE_S, and are OK again after the repair.
 3. A harmless change causes no finding.
+4. No suggested command costs the quorum or leaves a working node down. None interrupts the healthy
+   service, unless its finding says so. All suggested raftctl and raftd commands parse.
 """
 
 from __future__ import annotations
 
 import time
 
+from tests.hosts.damage.advice import Advice
 from tests.hosts.damage.cluster import AGENT, Cluster, summary
 from tests.hosts.damage.damages import Damage
 from tests.hosts.package.findings import Finding
@@ -23,6 +26,7 @@ class Trial:
         self._cluster = cluster
         self._node = node
         self._damage = damage
+        self.advice = Advice(cluster)
         self.codes: set[str] = set()
         """The findings that appeared between the damage and the repair or reboot."""
         self.report = ""
@@ -33,11 +37,14 @@ class Trial:
         cluster, node, damage = self._cluster, self._node, self._damage
         cluster.hosts[node].sh(damage.script)
         is_reported = self._is_reported(quiet_s)
-        if not is_reported:
+        if is_reported:
+            self.advice.follow()
+        else:
             cluster.reboot(node, cuts_power=cuts_power)
             cluster.check_host(node)
-        # After a reboot, the copy of a data file is out of date.
-        if damage.repair is None or (damage.loses_data and not is_reported):
+        # After a restart, the copy of a data file is out of date.
+        may_have_restarted = not is_reported or bool(self.advice.ran)
+        if damage.repair is None or (damage.loses_data and may_have_restarted):
             cluster.restore()
         else:
             # The damage may have stopped a unit. A running unit must recover without a restart.
