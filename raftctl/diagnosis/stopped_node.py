@@ -19,6 +19,7 @@ from raftd.client.discovery import VARIABLE
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
+from raftd.ha.cluster import discovery
 from raftd.ha.cluster.findings import make
 from raftd.ha.cluster.session import Session
 from raftd.ha.systemd import services
@@ -59,11 +60,20 @@ def examine(file: Path, failure: Failure) -> Iterator[Finding]:
         yield make("not-checked", name, str(problem), f"systemctl status {quote(unit)}")
         state, result = _UNKNOWN, ""
     if failure.code == ExitCode.NO_QUORUM or state == "active":
-        cause = f"the process exists, but is frozen, overloaded or blocked on disk I/O: {failure}"
-        yield make("node-silent", name, cause, f"systemctl restart {quote(unit)}")
+        cause = (
+            f"the process exists, but does not respond on its socket: {failure}. It may be frozen,"
+            " overloaded or blocked on disk I/O, but it may also still be voting. Before you run"
+            f" `systemctl restart {quote(unit)}`, check with `raftctl status` on another member"
+            f" that {name} is unreachable or safe to stop"
+        )
+        yield make("node-silent", name, cause, f"systemctl status {quote(unit)}")
         return
     # Reading the data directory locks it, which would make a concurrent start fail.
-    yield from _files(name, file, reads_data=state not in {"activating", "deactivating", _UNKNOWN})
+    reads_data = state not in {"activating", "deactivating", _UNKNOWN}
+    file_findings = list(_files(name, file, reads_data=reads_data))
+    yield from file_findings
+    if any(finding["code"] == "node-down" for finding in file_findings):
+        return
     if state == "inactive":
         cause, command = f"{unit} is stopped", f"systemctl start {quote(unit)}"
     elif state:
@@ -93,13 +103,19 @@ def _files(name: str, file: Path, *, reads_data: bool) -> Iterator[Finding]:
         if "own_keys" in settings and not (directory / "keys").exists():
             place = settings.get("advertise", "").removeprefix("tls+tcp://")
             cause = (
-                f"{directory} was wiped, or its disk is not mounted. If the data is lost, run"
+                f"the node's key is missing from {directory}. Check that its disk is mounted. If"
+                " the data is lost and the other members can write, run"
                 f" `raftctl members remove {name}` and `raftctl members add {name} {place}` on"
                 " another member, and `raftd join` here"
             )
             yield make("data-lost", name, cause, f"ls -la {quote(str(directory))}")
         elif directory.exists():
             yield from _data(name, directory, reads_data=reads_data)
+            if "own_keys" not in settings and discovery.has_only_key(str(directory)):
+                # Starting this node could create a separate cluster.
+                cause = "the node has no data, because its setup was refused or interrupted"
+                advice = "Repeat `raftd join` with a valid token, or `raftd init` if you used that"
+                yield make("node-down", name, f"{cause}. {advice}", "raftd join --help")
     except (OSError, subprocess.TimeoutExpired) as problem:
         cause = f"its files could not be checked: {problem}"
         yield make("not-checked", name, cause, f"raftd check-config {quote(str(file))}")
@@ -110,7 +126,8 @@ def _data(name: str, directory: Path, *, reads_data: bool) -> Iterator[Finding]:
     if (free := shutil.disk_usage(directory).free) < _FULL_BYTES:
         cause = f"its disk has only {formats.size(free)} free"
         yield make("disk-full", name, cause, f"df -h {path}")
-    if reads_data and any(directory.iterdir()):
+    is_empty = all(entry.name == "lock" for entry in directory.iterdir())
+    if reads_data and not is_empty and not discovery.has_only_key(str(directory)):
         status, _, error = _raftd("inspect", directory)
         if status == os.EX_DATAERR:
             yield make("data-damaged", name, error, f"raftd inspect {path}")

@@ -53,9 +53,17 @@ def is_fresh() -> bool:
         # raftd.setup.new_file.is_trial: the last line has the SHA-256 of the others.
         text, _, digest = file.read_bytes().rpartition(b"# ")
         is_trial = digest.strip() == hashlib.sha256(text).hexdigest().encode()
-        return is_trial and not os.path.lexists(f"{DATA}/{file.stem}")
+        directory = f"{DATA}/{file.stem}"
+        return is_trial and (not os.path.lexists(directory) or has_only_key(directory))
     except (OSError, ValueError):
         return False
+
+
+def has_only_key(directory: str) -> bool:
+    """Return whether a data directory has only what `raftd join` writes before the node's first
+    start, even if the token is refused. Raises OSError."""
+    names = set(os.listdir(directory))  # noqa: PTH208 - pathlib is slow to import
+    return names - {"lock"} == {"keys"}
 
 
 def _no_node_running(node: str | None) -> Failure:

@@ -83,3 +83,17 @@ def test_the_data_is_not_locked_while_the_state_of_its_unit_is_unknown(
     (data / "wal").mkdir(parents=True)
     (data / "wal/junk").touch()
     assert codes(raftctl) == ["not-checked", "node-down"]
+
+
+@pytest.mark.system
+def test_a_refused_join_leaves_no_corrupt_data(raftctl, tmp_path, monkeypatch):
+    monkeypatch.setattr(sys, "argv", [sys.executable])
+    monkeypatch.setattr("os.geteuid", lambda: 0)
+    file, data = tmp_path / "etc/node1.toml", tmp_path / "data"
+    file.parent.mkdir()
+    file.write_text(f'data_dir = "{data}"\nsocket = "/run/s"\n[members]\nnode1 = ""')
+    data.mkdir()
+    (data / "lock").touch()
+    (data / "keys").touch()
+    (finding,) = json.loads(raftctl("doctor", "-o", "json").out)["findings"]
+    assert (finding["code"], finding["command"]) == ("node-down", "raftd join --help")
