@@ -25,7 +25,7 @@ from raftd.config import config as configuration
 from raftd.config import credentials, shared
 from raftd.config.config import Config
 from raftd.config.credentials import Credentials
-from raftd.daemon import formats, own_keys, ports, process, readiness, reserve
+from raftd.daemon import formats, invited_hosts, own_keys, ports, process, readiness, reserve
 from raftd.daemon.bundle_file import BundleFile
 from raftd.daemon.fatal import cause_of, explain
 from raftd.daemon.next_start import require_address
@@ -179,6 +179,7 @@ async def _run(
                 async with trio.open_nursery() as nursery:
                     await nursery.start(node.run)
                     nursery.start_soon(rehearsal.run)
+                    nursery.start_soon(invited_hosts.watch, node)
                     await _serve(scheduler, config, node, manager, reload, rehearsal, signals)
                     nursery.cancel_scope.cancel()
         finally:

@@ -32,7 +32,8 @@ def refuse_another_name(members: dict[str, str]) -> None:
         f"\n  To keep its data in the cluster, keep the name {NAME}: run"
         f" `raftd init --tokens {shlex.join(nodes)}`."
         f"\n  To create an empty cluster, disable {NAME} with `{_DISABLE}`, and then run this"
-        f" command again. The data of {NAME} stays on this host.",
+        f" command again. The data of {NAME} stays on this host, but programs and services that"
+        " use it stop working.",
         ExitStatus.USAGE,
     )
 
@@ -44,7 +45,8 @@ def warn_if_left(name: str) -> None:
     if _is_in_use():
         say.warning(
             f"the single node {NAME} is still running or enabled on this host, and is not part of"
-            f" the cluster. Run `{_DISABLE}`, so that raftctl and the agents use {name}."
+            f" the cluster. Run `{_DISABLE}`, so that raftctl and the agents use {name}. First"
+            f" check that no program or service still needs {NAME}."
         )
     if (example := _load()) and example.data_dir.exists():
         rename = shlex.join(["mv", str(_file()), f"{_file()}.disabled"])

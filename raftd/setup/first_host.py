@@ -11,7 +11,7 @@ from raftd.config import say
 from raftd.errors import CallFailed
 from raftd.exit_status import ExitStatus
 from raftd.node.keys import tokens
-from raftd.setup import example_node, hosts, single_node
+from raftd.setup import example_node, hosts, old_data, single_node
 from raftd.setup.local_node import LocalNode
 from raftd.setup.output import say_tokens
 
@@ -28,9 +28,11 @@ def found(members: dict[str, str], *, force: bool) -> dict[str, object]:
         node.require_address(hosts.USE_FIRST_HOST)
         if not force:
             example_node.refuse_another_name(members)
+            old_data.refuse_second_cluster(node, members)
         if "members" in node.old and not node.old.get("own_keys") and not force:
             say.fail(
-                f"{node.file} belongs to another cluster; use --force to replace it",
+                f"{node.file} belongs to another cluster; use --force to replace it, unless that"
+                " cluster is still in use",
                 ExitStatus.USAGE,
             )
         with node.keys() as store:
@@ -45,10 +47,10 @@ def found(members: dict[str, str], *, force: bool) -> dict[str, object]:
         node.start()
         invited = _new_tokens(node, list(members)[1:])
     elif single_node.began_without_address(document):
-        single_node.grow(node, members)
+        single_node.grow(node, members, force=force)
         invited = _new_tokens(node, list(members)[1:])
     else:
-        node.refuse_old_data(single_node.USE_MEMBERS)
+        old_data.refuse(node, single_node.USE_MEMBERS)
     if len(members) % 2 == 0:
         say.warning(f"{len(members)} nodes tolerate no more failures than {len(members) - 1}")
     for line in hosts.unknown(members):

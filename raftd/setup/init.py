@@ -64,7 +64,7 @@ Examples:
     "--force",
     is_flag=True,
     help="Replace existing configuration files, which are kept as .old, and proceed even if the "
-    "example node node1 is in use. Data is never deleted.",
+    "example node node1 is in use or the other hosts already run nodes. Data is never deleted.",
 )
 @OUTPUT
 def init(

@@ -13,7 +13,7 @@ import tomllib
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any
 
 import click
 import trio
@@ -117,17 +117,6 @@ class LocalNode:
             store.load()
             yield store
 
-    def refuse_old_data(self, how_to_keep: str = "") -> NoReturn:
-        """Exit with instructions. `how_to_keep` is a sentence on how to continue with the data."""
-        directory = self.config.data_dir
-        command = new_file.command_to_set_aside(self.name, directory)
-        lines = [
-            f"{directory} contains the data of an earlier {self.name}.",
-            how_to_keep,
-            f"To continue without that data, run `{command}`, and then run this command again.",
-        ]
-        say.fail("\n  ".join(filter(None, lines)), ExitStatus.USAGE)
-
     # ---- the daemon
 
     def start(self) -> bool:
@@ -215,7 +204,7 @@ def _read(file: Path) -> dict[str, Any]:
     try:
         return tomllib.loads(file.read_text(encoding="utf-8-sig"))
     except (ValueError, RecursionError) as error:
-        say.fail(f"{file}: is not valid TOML: {error}; fix or delete it", ExitStatus.CONFIGURATION)
+        say.fail(f"{file}: is not valid TOML: {error}; correct it", ExitStatus.CONFIGURATION)
 
 
 def _toml(settings: Mapping[str, Any]) -> str:

@@ -108,8 +108,8 @@ def remove_trial(chosen: Path | None = None, *, warn: bool = True) -> None:
     if data := _data(file):
         if warn:
             say.warning(
-                "this host still has the example node node1; disable it with `systemctl disable"
-                f" --now raftd@node1`, which keeps its data in {data}"
+                "this host still has the example node node1; if no program uses it, disable it with"
+                f" `systemctl disable --now raftd@node1`, which keeps its data in {data}"
             )
         return
     with suppress(OSError):
@@ -117,11 +117,17 @@ def remove_trial(chosen: Path | None = None, *, warn: bool = True) -> None:
         click.echo(f"{file}  removed: it was only the package's example configuration")
 
 
-def command_to_set_aside(name: str, data: Path) -> str:
-    """Return a shell command that disables a node and moves its data to an unused path."""
+def how_to_set_aside(name: str, data: Path) -> str:
+    """Explain how to disable a node and move its data to an unused path, and what that costs."""
     paths = (f"{data}.old{number or ''}" for number in count())
     unused = next(path for path in paths if not os.path.lexists(path))
-    return f"systemctl disable --now raftd@{name}; {shlex.join(['mv', str(data), unused])}"
+    command = f"systemctl disable --now raftd@{name}; {shlex.join(['mv', str(data), unused])}"
+    return (
+        f"Without that data, the cluster of {name} loses a member, and possibly its quorum, its"
+        " services and the last copy of its keys. First check with `raftctl status` on any other"
+        f" members that it can write without {name}, or make sure that it is no longer needed."
+        f" Only then run `{command}`, and run this command again."
+    )
 
 
 def _write(file: Path, text: str, *, force: bool, check_data: bool) -> str:
@@ -129,7 +135,10 @@ def _write(file: Path, text: str, *, force: bool, check_data: bool) -> str:
     if old == text:
         return "is up to date"
     if old is not None and not force:
-        raise NotWritten(f"{file} exists with different content; use --force to replace it")
+        raise NotWritten(
+            f"{file} exists with different content; use --force to replace it, which drops its"
+            f" settings and keeps a copy as {file.name}.old"
+        )
     if check_data and not force:
         _require_no_data(file)
     try:
@@ -179,6 +188,6 @@ def _require_no_data(file: Path) -> None:
     if data := _data(file):
         raise NotWritten(
             f"{file.stem} has data in {data}; grow a single node with `raftd init --tokens`, or"
-            " change a cluster's members with `raftctl members`. To start without the data, run"
-            f" `{command_to_set_aside(file.stem, data)}`, and then run this command again"
+            " change a cluster's members with `raftctl members`."
+            f"\n  {how_to_set_aside(file.stem, data)}"
         )

@@ -25,7 +25,7 @@ from raftd.ha.cluster.session import Session
 from raftd.ha.local.files import Files
 from raftd.node.keys.keyring import Keyring
 from raftd.raft.configuration import Roster
-from raftd.setup import example_node, single_node
+from raftd.setup import example_node, old_data, single_node
 from raftd.setup.local_node import LocalNode
 from raftd.state_machine import features
 from raftd.transport import anonymous
@@ -62,7 +62,7 @@ def join(invitation: Invitation) -> dict[str, object]:
     else:
         if single_node.began_without_address(document) and not single_node.has_address(node):
             node.require_address(_USE_RIGHT_HOST)
-        node.refuse_old_data()
+        old_data.refuse_token(node)
     members = answer.roster.members
     if document is None or not node.old:
         settings = shared.lacking(answer.settings, node.config)
@@ -130,7 +130,7 @@ def _ask(node: LocalNode, invitation: Invitation, key: OwnKey, *, has_data: bool
             case JoinResponse():
                 return answer
             case JoinRefused("old-data"):
-                node.refuse_old_data()
+                old_data.refuse_token(node)
             case JoinRefused("refused", reason):
                 say.fail(_printable(reason), ExitStatus.CONFIGURATION)
             case JoinRefused(kind, reason):
@@ -169,9 +169,9 @@ def _wait(node: LocalNode, roster: Roster) -> None:
     if _role(node, {"learner", "follower", "leader"}, LEADER_TIMEOUT) is None:
         own = address.parse(node.config.advertise)
         say.fail(
-            f"{name} was admitted and is running, but no leader has reached it; allow the other"
-            f" hosts to connect to TCP port {own.port} of {own.host}, and run `raftctl status` on"
-            " one of them",
+            f"{name} was admitted and is running, but no leader has reached it; check that the"
+            f" other hosts can connect to TCP port {own.port} of {own.host}, and run"
+            " `raftctl status` on one of them",
             ExitStatus.TRY_AGAIN,
         )
     missing = [each for each in members.promotions if not members.has_joined(each)]

@@ -25,7 +25,7 @@ from raftd.client.errors import CallError, NoDaemon
 from raftd.config import say
 from raftd.errors import CallFailed
 from raftd.exit_status import ExitStatus
-from raftd.setup import hosts
+from raftd.setup import hosts, old_data
 from raftd.setup.local_node import LocalNode
 from raftd.storage.directory import NodeDocument
 
@@ -45,10 +45,12 @@ def has_address(node: LocalNode) -> bool:
     return node.old.get("members") not in (None, {node.name: ""})
 
 
-def grow(node: LocalNode, members: dict[str, str]) -> None:
+def grow(node: LocalNode, members: dict[str, str], *, force: bool) -> None:
     """Perform the remaining steps. The caller creates the tokens. Exits on an error."""
     try:
         _validate(node, members)
+        if not force and not _has_key(node):
+            old_data.refuse_second_cluster(node, members)
         _start(node)
         current = _addresses(node)
         _require_subset(node, current, members)
@@ -82,7 +84,7 @@ def _validate(node: LocalNode, members: dict[str, str]) -> None:
     """Exit on every error that can be found without starting or changing the node."""
     _, keyring = node.read()
     if (has_address(node) or node.old.get("own_keys")) and not _has_key(node):
-        node.refuse_old_data(USE_MEMBERS)
+        old_data.refuse(node, USE_MEMBERS)
     try:
         _require_subset(node, _addresses(node), members)
         if _is_listening(node):

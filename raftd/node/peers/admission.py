@@ -37,6 +37,9 @@ from raftd.wire.client_messages import ClientRequest, ReportRequest
 from raftd.wire.codec import Envelope
 
 _REMEDIES = "restore the correct directory, or remove the member and add it again"
+TWO_CLUSTERS = 'follow "There are two clusters" in troubleshooting/runbooks.md in raftd\'s manual'
+OTHER_CLUSTER = "belongs to another cluster"
+"""Nodes of all releases send this phrase in refusals, and the diagnosis looks for it."""
 MAX_TERMS_AHEAD = 1 << 32
 """A gap this large would take one election per second for more than a century."""
 MAX_PEERS = 256
@@ -153,7 +156,7 @@ class Admission:
                     " restore the others again in the same way"
                 )
             raise NotAdmitted(
-                f"{sender} belongs to another cluster: compare [members], and the cluster ID in"
+                f"{sender} {OTHER_CLUSTER}: compare [members], and the cluster ID in"
                 " `raftctl status`, on both nodes"
             )
         if envelope.recipient != own.name:

@@ -21,6 +21,7 @@ from raftd.node.core import Core
 from raftd.node.keys.keyring import KeyStore
 from raftd.node.keys.trusted import Trusted
 from raftd.node.peers.admission import (
+    TWO_CLUSTERS,
     Admission,
     NotAdmitted,
     NotSaved,
@@ -54,6 +55,7 @@ MAX_WARNINGS = 10
 """How many refusals are logged in a minute, for each member and for all other senders together."""
 FOREIGN_CALL_S = 30.0
 """How long a request from another cluster is reported."""
+OCCUPIED = "has not joined, but a node that is not in this cluster is running at its address"
 
 AnyMessage = Message | ClientMessage
 Handler = Callable[[str, AnyMessage], Future[AnyMessage | None]]
@@ -86,6 +88,8 @@ class Peers:
         """Members whose messages this node refuses, and why."""
         self.refused_by: dict[str, str] = {}
         """Members that refuse this node, and why."""
+        self.occupied: set[str] = set()
+        """Members that had not joined when another node was last seen at their address."""
         self.heard: dict[str, float] = {}
         """When each member last sent a message, in trio's seconds."""
         self.called: dict[str, float] = {}
@@ -103,9 +107,9 @@ class Peers:
         if trio.current_time() - time > FOREIGN_CALL_S:
             return
         cause = (
-            f"{sender} belongs to another cluster, but counts this node as a member. After a"
-            " restore or recovery, stop all nodes that have their old data, or services can run in"
-            " both clusters (split-brain)"
+            f"{sender} belongs to another cluster, but counts this node as a member. There are two"
+            " clusters, and services can run in both (split-brain). Before you stop any node,"
+            f" {TWO_CLUSTERS}"
         )
         yield Fact("member-warning", cause)
 
@@ -123,6 +127,8 @@ class Peers:
     def trouble_with(self, name: str) -> str | None:
         """Return why this node cannot connect to the member, if that is known."""
         if not self._state.configuration.has_joined(name):
+            if name in self.occupied:
+                return OCCUPIED
             return (
                 f"has not joined: run `raftd join` on that host; `raftctl members token {name}`"
                 " prints a new token"
