@@ -24,8 +24,9 @@ def effective(config: Config, store: KeyStore) -> Config:
     if keyring.roster is None:
         if config.own_keys:
             raise CredentialsError(
-                f"{store.path}: this node has no key; on another member, remove {config.name} and"
-                f" add it again; then delete {config.data_dir} and run `raftd join`"
+                f"{store.path}: this node has no key; check that {config.data_dir} is mounted. If"
+                " the key is lost and the other members can write, then on another member, remove"
+                f" {config.name} and add it again, and run `raftd join` here"
             )
     elif keyring.key is not None and not keyring.roster.members.with_authority:
         config = msgspec.structs.replace(config, tls=None)

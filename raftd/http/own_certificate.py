@@ -59,7 +59,7 @@ class OwnCertificate:
         except DirectoryDamaged as error:
             raise CredentialsError(
                 f"{self._path}: is corrupt; delete it, start the node, and give the clients the"
-                " new CA certificates from `raftctl clients ca`"
+                " new CA certificates from `raftctl clients ca`, or they will reject this node"
             ) from error
         if found is not None and not found.member:
             found = msgspec.structs.replace(found, member=member)

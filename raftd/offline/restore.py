@@ -185,8 +185,9 @@ def _require_no_data(target: Path) -> None:
     if not is_free:
         raise DirectoryMismatch(
             target,
-            "the directory already contains a node's data; stop the node and move the directory"
-            " away, or choose another data_dir",
+            "the directory already contains a node's data. A restore loses all writes since the"
+            " backup, so first check with `raftctl status` that the cluster cannot be repaired."
+            " Then stop the node and move the directory away, or choose another data_dir",
         )
 
 

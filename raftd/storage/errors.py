@@ -34,8 +34,8 @@ class DirectoryLocked(StorageError):
     def __init__(self, directory: Path, pid: int | None) -> None:
         holder = "another raftd process" if pid is None else f"another raftd process (PID {pid})"
         super().__init__(
-            f"{directory}: {holder} is using this data directory; stop it, or choose another"
-            " data_dir."
+            f"{directory}: {holder} is using this data directory; stop it only if"
+            " `raftctl status` shows that it is safe to stop, or choose another data_dir."
         )
         self.directory = directory
         self.pid = pid

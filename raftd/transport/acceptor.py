@@ -137,9 +137,10 @@ class Acceptor:
     def _count_closed(self, ip: str) -> None:
         self._closed += 1
         if self._closed.bit_count() == 1:
+            # A member's handshake also times out if its host or the network fails.
             log.warning(
                 "closed %d connections so far that did not complete the handshake, the latest from"
-                " %s; use a firewall to allow only members",
+                " %s",
                 self._closed,
                 ip,
             )

@@ -77,7 +77,7 @@ class Connections:
         if count & (count - 1) == 0:
             log.warning(
                 "more than %d peer connections: closed the one that was idle longest (%d so far);"
-                " use a firewall to allow only members",
+                " `ss -tn` shows where they come from",
                 self._limit,
                 count,
             )

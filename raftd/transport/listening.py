@@ -174,8 +174,8 @@ def bind(address: Address) -> tuple[socket.socket, int]:
 
 def in_use(address: Address) -> AddressInUse:
     return AddressInUse(
-        f"cannot listen on {address}: the address is in use by another program; stop that program,"
-        " or set another `listen` address"
+        f"cannot listen on {address}: the address is in use by another program, which may be a"
+        " running node; identify it with `ss -lnp`, or set another `listen` address"
     )
 
 

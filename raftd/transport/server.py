@@ -237,7 +237,7 @@ class Server:
         any other file, so that raises CannotListen."""
         if path.exists() and not path.is_socket():
             raise CannotListen(
-                f"cannot listen on {path}: the file exists and is not a socket; move or remove it"
+                f"cannot listen on {path}: the file exists and is not a socket; use another path"
             )
         check_err(lib.nng_socket_set_int(self._socket.socket, b"ipc:permissions", 0o600))
 

@@ -117,11 +117,12 @@ def _remove_stale(path: Path) -> None:
     except FileNotFoundError:
         return
     if not stat.S_ISSOCK(mode):
-        raise SocketError(path, "the file exists and is not a socket; move or remove it")
+        raise SocketError(path, "the file exists and is not a socket; set `socket` to another path")
     if _is_served(path):
         raise SocketInUse(
             path,
-            "another process is using it; stop that process, or set `socket` to another path",
+            "another process is using it, so the node may be running already; check with"
+            " `raftctl status`, or set `socket` to another path",
         )
     path.unlink(missing_ok=True)
 

@@ -125,7 +125,8 @@ class Eviction:
         refuse(
             f"cannot move {unit} safely: the leader cannot reach {node}, and {risk}. Repair the"
             f" connection (see `raftctl doctor`), or run"
-            f" `systemctl restart {quote(services.agent_of(unit))}` on {node}, or power {node} off"
+            f" `systemctl restart {quote(services.agent_of(unit))}` on {node}, which interrupts"
+            f" {unit}, or power {node} off, which interrupts all its services"
         )
 
     def _close(self, unit: str, lease: int) -> None:

@@ -27,7 +27,7 @@ def forget(session: CommandSession, unit: str) -> None:
     name = survey.unit_named(session, unit)
     if candidates := survey.units(session).get(name):
         nodes = ", ".join(sorted({each.node for each in candidates}))
-        remedy = f"`systemctl disable --now {agent_of(name)}` on {nodes}"
+        remedy = f"`systemctl disable --now {agent_of(name)}` on {nodes}, which stops {name}"
         if candidates[0].status.is_held:
             remedy = f"`raftctl units resume {name}`"
         raise Failure(f"{name} is still elected: first run {remedy}", ExitCode.REFUSED)

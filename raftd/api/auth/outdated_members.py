@@ -34,7 +34,8 @@ async def outdated_members(node: Node, client: str, revision: int, deadline: flo
     warning = (
         f"these members have not confirmed the change: {', '.join(sorted(outdated))}. Until they"
         f' apply it, their etcd ports can accept writes and keep-alives of "{client}" under its old'
-        " permissions; repair or stop them (see `raftctl doctor`)"
+        " permissions; repair them (see `raftctl doctor`), or stop those that `raftctl status`"
+        " shows as safe to stop"
     )
     return [warning]
 

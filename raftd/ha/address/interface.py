@@ -34,7 +34,8 @@ def choose(wanted: Wanted, kernel: Kernel, option: str = "") -> Place:
             interface = _name_of(kernel, address.interface)
             raise AddressError(
                 f"{ip} is already configured on {interface}: remove it from the"
-                " network configuration of this host, because it can move to another host"
+                " network configuration of this host, because it can move to another host. First"
+                " check that neither your login nor the node uses this address"
             )
     in_same_network = sorted({address.interface for address in permanent if ip in address.network})
     if wanted.interface:

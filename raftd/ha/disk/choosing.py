@@ -59,7 +59,7 @@ def _check_usable(store: Store, copy: Copy, record: Record) -> None:
     if not view.has_data:
         refuse(
             f"this copy of {name} has no usable data (DRBD reports {view.disk}): use the copy on"
-            f" {peer}, or add --mkfs if the disk is new"
+            f" {peer}, or add --mkfs if the disk is new, which erases both copies"
         )
     if disk.is_current(peer) or (listing.peer and view.is_peer_good):
         refuse(f"{peer} has the current copy of {name}: restore the replication link, and wait")
@@ -132,8 +132,9 @@ def remove(store: Store, confirm: Confirm) -> str:
         _check_unneeded(copy)
         if record and others and not current and may_be_newest and copy.read_view().has_data:
             refuse(
-                f"this may be the only current copy of {name}: wait for the resync, or remove the"
-                f" copy on {others[0]} first. If that host is lost, use `raftctl members remove`"
+                f"this may be the only current copy of {name}: wait for the resync. To give up the"
+                f" disk on both hosts, remove the copy on {others[0]} first. If that host is"
+                " permanently lost, use `raftctl members remove`"
             )
     confirm(f"{node} will no longer have a copy of {name}. Its DRBD metadata will be erased.")
     if copy is not None:
@@ -156,7 +157,10 @@ def _check_unneeded(copy: Copy) -> None:
         remedy = f"raftctl units remove {quote(unit)}"
         refuse(f"{unit} would start without its data: run `{remedy}` on this host first")
     if copy.read_view().primary:
-        refuse(f"{copy.name} is in use: run `systemctl stop {copy.record.directory}` first")
+        refuse(
+            f"{copy.name} is in use: run `systemctl stop {copy.record.directory}` first,"
+            " which also stops the services that need this mount"
+        )
 
 
 def _uninstall(copy: Copy) -> None:

@@ -100,7 +100,8 @@ def _ipmi(top: str) -> str:
     if os.path.exists(first := f"{top}{_CLASS}/watchdog0"):
         raise UnusableWatchdog(
             f"{IPMI} needs /dev/watchdog, which belongs to {text_of(f'{first}/identity').strip()}:"
-            " use raftd-fence@watchdog0, or blacklist that driver and reboot"
+            " use raftd-fence@watchdog0, or blacklist that driver and reboot after"
+            " `raftctl drain --strict`"
         )
     parameters = f"{top}/sys/module/{IPMI}/parameters"
     if not os.path.exists(parameters) or not os.path.exists(path := f"{top}/dev/watchdog"):
@@ -114,6 +115,7 @@ def _ipmi(top: str) -> str:
         if (value := text_of(f"{parameters}/{parameter}").strip()) not in usable:
             raise UnusableWatchdog(
                 f"{IPMI} was loaded with {parameter}={value}:"
-                f" set {parameter}={usable[0]} in /etc/modprobe.d, and reboot"
+                f" set {parameter}={usable[0]} in /etc/modprobe.d, and reboot after"
+                " `raftctl drain --strict`"
             )
     return path

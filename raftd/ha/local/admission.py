@@ -153,7 +153,7 @@ def _not_electable(graph: Graph, name: str) -> str | None:
         return (
             f"{name} is an alias of {real}: use {service_for(real)} on all hosts, with"
             f" `systemctl disable --now {service_for(name)} {real}` and"
-            f" `systemctl enable --now {service_for(real)}`"
+            f" `systemctl enable --now {service_for(real)}`. This interrupts {real}"
         )
     if unit.may_exit:
         return (
@@ -174,18 +174,18 @@ def _overlap_message(graph: Graph, name: str, shared: str, other: str) -> str:
     if shared == name and ip_of(other):
         return (
             f"{name} and {other} are the same address: elect only one of them, and run"
-            f" `systemctl disable --now {service_for(name)}` on all hosts"
+            f" `systemctl disable --now {service_for(name)}` on all hosts{_interruption(name)}"
         )
     if shared == name:
         return (
             f"{name} already moves with {other}: run"
-            f" `systemctl disable --now {service_for(name)}` on all hosts"
+            f" `systemctl disable --now {service_for(name)}` on all hosts{_interruption(name)}"
         )
     if lock_names(shared) & lock_names(other):  # The shared unit is the other set's elected unit.
         return (
             f"the set of {name} includes {shared}, but {service_for(other)} would give it to"
             f" another host: run `systemctl disable --now {service_for(other)}` on all hosts,"
-            f" {_restart_advice(name)}"
+            f" {_restart_advice(name)}{_interruption(other)}"
         )
     own_agent = f"{AGENT}{name.removesuffix('.service')}.service"
     if graph[own_agent].is_active:
@@ -195,8 +195,13 @@ def _overlap_message(graph: Graph, name: str, shared: str, other: str) -> str:
         f"{name} and {other} both need {shared}, so it could run on two hosts. To move them"
         f" together, on all hosts: run `systemctl disable --now {service_for(name)}`, add"
         f" PartOf={other} under [Unit] with `systemctl edit {name}`, and then run"
-        f" `systemctl add-wants {other} {name}` and `systemctl restart {service_for(other)}`"
+        f" `systemctl add-wants {other} {name}` and `systemctl restart {service_for(other)}`."
+        " This interrupts both sets"
     )
+
+
+def _interruption(name: str) -> str:
+    return f". This interrupts {name} where its own agent runs it"
 
 
 def _unbound_units_refusal(graph: Graph, members: Sequence[str]) -> str | None:
@@ -302,7 +307,8 @@ def _refuse_wrapped(members: list[SetUnit], wrapper: str) -> Verdict:
     else:
         warning = (
             f"{wrapper} starts {name} on each host. Elect that instead: `systemctl disable --now"
-            f" {wrapper} {service_for(name)}`, `systemctl enable --now {service_for(wrapper)}`"
+            f" {wrapper} {service_for(name)}`, `systemctl enable --now {service_for(wrapper)}`."
+            f" This interrupts {name}"
         )
         message = warning
     return Verdict(members, _refused(message), can_continue=True, at_boot=warning)

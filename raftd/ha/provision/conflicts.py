@@ -97,7 +97,8 @@ def check_locks(plan: Plan, queues: Mapping[str, Sequence[Candidate]]) -> None:
             ip = ip_of(f"{lock}.service")  # The lock of a bare IP address has no suffix.
             refuse(
                 f"{root} on {holder.node} holds the lock of {ip or lock}:"
-                " take it out of that set and stop it there. If the lock remains, run"
+                " take it out of that set and stop it there, which interrupts its clients."
+                " If the lock remains, run"
                 f" `systemctl reload {quote(agent_unit(root))}` there"
             )
 
@@ -146,15 +147,19 @@ def _check_unused(session: Session, places: Mapping[str, Place]) -> None:
     try:
         owners = probe.owners([places[unit] for unit in unclaimed(places)])
     except OSError as error:
-        refuse(f"cannot probe for other users of the address ({error.strerror}): --force skips it")
+        refuse(
+            f"cannot probe for other users of the address ({error.strerror}): --force skips it,"
+            " so first check that no other host uses the address"
+        )
     responding = [unit for unit, place in places.items() if place in owners]
     # The locks are read again, because another host may have run the same command meanwhile.
     if conflicting := unclaimed(responding):
         unit = conflicting[0]
         mac = owners[places[unit]].hex(":")
         refuse(
-            f"another host uses {ip_of(unit)} (MAC address {mac}): remove"
-            " the address there, or choose another one. --force skips this probe"
+            f"another host uses {ip_of(unit)} (MAC address {mac}): remove the address there if"
+            " that host no longer needs it, or choose another one. --force skips this probe, and"
+            " clients may then reach the wrong host"
         )
 
 

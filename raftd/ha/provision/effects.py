@@ -84,7 +84,10 @@ def prevent_outage(plan: Plan, failure: str | None) -> None:
         return
     for ip in _dropped_ips(plan):
         if re.search(rf"\b{re.escape(ip)}\b", check.target):
-            refuse(f"the check needs {ip}, which would be dropped: change it too, or use --force")
+            refuse(
+                f"the check needs {ip}, which would be dropped: change it too, or use --force,"
+                f" after which a failing check stops {plan.unit}"
+            )
     # If the agent already runs the same check, this change is not what would stop the set.
     changes_check = any(old_values.get(key) != new_values.get(key) for key in (*KINDS, "standby"))
     is_new_check = plan.starts_agent or changes_check

@@ -117,7 +117,8 @@ class Clones:
         return (
             f"{self._core.disk.path} is a copy: {peer} can reach another {state.name} with the same"
             f" data at {address}. To add this host as a separate member, delete that directory and"
-            f" run `raftctl members add`; to move {state.name} here, stop the other instance first"
+            f" run `raftctl members add`; to move {state.name} here, stop the other instance first,"
+            " and copy its data again, because this copy lacks the latest writes"
         )
 
     # ---- on a member, and on the node at the registered address

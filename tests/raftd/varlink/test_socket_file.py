@@ -111,7 +111,7 @@ def test_a_file_that_is_not_a_socket_is_not_replaced(path: Path, make: object) -
     assert callable(make)
     make(path)
     before = path.lstat().st_ino
-    with pytest.raises(SocketError, match="the file exists and is not a socket; move or remove it"):
+    with pytest.raises(SocketError, match="the file exists and is not a socket; set `socket`"):
         SocketFile(path, None)
     assert path.lstat().st_ino == before
 
