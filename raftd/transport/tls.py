@@ -26,7 +26,7 @@ log = logging.getLogger("raftd.transport")
 
 MAX_CERTIFICATE_BYTES = 2 << 10
 NOT_LISTED = "it is not the certificate of any member"
-_OTHER_AUTHORITY = (
+OTHER_AUTHORITY = (
     "it was issued by another CA; all hosts need the same ca.pem, and certificates signed by it"
 )
 
@@ -80,7 +80,7 @@ class Tls:
     @property
     def unknown(self) -> str:
         """The reason for rejecting a certificate whose issuer is unknown."""
-        return NOT_LISTED if self.trust.listed or not self._authorities else _OTHER_AUTHORITY
+        return NOT_LISTED if self.trust.listed or not self._authorities else OTHER_AUTHORITY
 
     def context(self, protocol: int, mode: ssl.VerifyMode = ssl.CERT_REQUIRED) -> ssl.SSLContext:
         """Return the cached context for `protocol` and `mode`. Raises OSError."""

@@ -13,5 +13,6 @@ The node that was asked for a status then compares the reports:
     cluster            collects the findings, and omits those that others imply
     quorum             whether the cluster can write
     members, links     members that fail or cannot be reached
+    other_cluster      members whose hosts run a node of another cluster
     differences        clocks, versions and settings that differ
 """

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from raftd.findings import Finding, ordered
-from raftd.node.diagnosis import differences, links, members, quorum, units
+from raftd.node.diagnosis import differences, links, members, other_cluster, quorum, units
 from raftd.node.diagnosis.cluster_facts import ClusterFacts
 
 _USABLE_CLOCK_ERROR_MS = 5000
@@ -22,6 +22,7 @@ def findings(facts: ClusterFacts) -> tuple[Finding, ...]:
     for member in facts.status.members:
         if member.name not in explained:
             causes += members.findings(facts, member)
+    causes = [other_cluster.explain(facts, cause) for cause in causes]
     causes += quorum.findings(facts)
     causes += differences.findings(facts)
 

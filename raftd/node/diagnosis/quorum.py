@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from raftd.findings import CLUSTER, Finding, finding
-from raftd.node.diagnosis import links
+from raftd.node.diagnosis import links, other_cluster
 from raftd.node.diagnosis.cluster_facts import ClusterFacts
 from raftd.node.diagnosis.host import show_journal
 
@@ -41,7 +41,8 @@ def _not_writable(facts: ClusterFacts) -> Finding:
     if _has_working_leader(facts):
         return finding("no-progress", CLUSTER, reason, "raftctl doctor", status.leader)
     is_alone = facts.reports.keys() == {status.node}
-    if is_alone and status.voters > 1 and not facts.refusing:
+    is_rejected = facts.refusing or other_cluster.foreign_nodes(facts)
+    if is_alone and status.voters > 1 and not is_rejected:
         return _isolated(facts, reason)
     if len(_working_voters(facts)) < status.quorum:
         silent = (member.name for member in status.members if member.voter and not member.reachable)
