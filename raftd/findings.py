@@ -45,6 +45,7 @@ class Fact(msgspec.Struct, frozen=True):
     """None stands for this node."""
     host: str | None = None
     """None stands for this node."""
+    never_muted: bool = False
 
 
 Facts = Callable[[], Iterable[Fact]]
@@ -65,6 +66,8 @@ class Finding(msgspec.Struct, frozen=True):
     """Whether the host of the node that was asked must not reboot."""
     muted: bool = False
     """Whether an administrator has accepted this warning. No safety decision may depend on it."""
+    never_muted: bool = False
+    """Whether the code or one of the causes is so serious that no mute applies."""
     involved: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """The members for `Blocks.INVOLVED_HOSTS`. `ordered` evaluates and removes this field."""
 
@@ -77,13 +80,24 @@ def finding(
     on: str | None = None,
     *,
     involved: Iterable[str] = (),
+    never_muted: bool = False,
 ) -> Finding:
-    """Create a finding with the properties of its code. `on` is the host for the command."""
+    """Create a finding with the properties of its code. `on` is the host for the command.
+
+    Pass `never_muted` for a dangerous cause of a code that also has harmless ones."""
     kind = CODES[code]
     # A member of 0.6.0 uses this value as it arrives, so it must be right for any host.
     blocks_reboot = kind.blocks is Blocks.ALL_HOSTS
     return Finding(
-        code, kind.severity, subject, cause, command, on, blocks_reboot, involved=tuple(involved)
+        code,
+        kind.severity,
+        subject,
+        cause,
+        command,
+        on,
+        blocks_reboot,
+        never_muted=never_muted,
+        involved=tuple(involved),
     )
 
 
@@ -101,11 +115,44 @@ def ordered(findings: Iterable[Finding], node: str) -> tuple[Finding, ...]:
     The critical findings come first. The order is otherwise that of CODES."""
     causes: dict[tuple[str, str], list[Finding]] = {}
     for reported in findings:
-        blocks_reboot = reported.blocks_reboot or _blocks_reboot(reported, node)
-        cause = replace(reported, blocks_reboot=blocks_reboot, involved=msgspec.UNSET)
+        cause = _evaluate(reported, node)
         causes.setdefault((cause.code, cause.subject), []).append(cause)
-    kept = [max(group, key=lambda cause: cause.blocks_reboot) for group in causes.values()]
-    return tuple(sorted(kept, key=_position))
+    joined = [_join(group) for group in causes.values()]
+    return tuple(sorted(joined, key=_position))
+
+
+def _evaluate(reported: Finding, node: str) -> Finding:
+    """Apply the rules of a finding's code, for the status of `node`."""
+    is_serious = reported.severity == CRITICAL or kind_of(reported.code).never_muted
+    return replace(
+        reported,
+        blocks_reboot=reported.blocks_reboot or _blocks_reboot(reported, node),
+        never_muted=reported.never_muted or is_serious,
+        involved=msgspec.UNSET,
+    )
+
+
+def _join(causes: list[Finding]) -> Finding:
+    """Combine the findings with one code and subject. The most urgent cause comes first, and
+    provides the severity and the command. Each other command stays with its cause."""
+    first, *others = sorted(causes, key=_urgency, reverse=True)
+    texts = {first.cause: first.cause}
+    for other in others:
+        text = other.cause
+        if (other.command, other.host) != (first.command, first.host):
+            where = f", on {other.host}" if other.host else ""
+            text += f" (next{where}: `{other.command}`)"
+        texts.setdefault(other.cause, text)
+    return replace(
+        first,
+        cause=". Also: ".join(texts.values()),
+        blocks_reboot=any(cause.blocks_reboot for cause in causes),
+        muted=all(cause.muted for cause in causes),
+    )
+
+
+def _urgency(cause: Finding) -> tuple[bool, bool, bool]:
+    return cause.severity == CRITICAL, cause.never_muted, cause.blocks_reboot
 
 
 def _blocks_reboot(reported: Finding, node: str) -> bool:

@@ -67,14 +67,22 @@ class Credentials(msgspec.Struct, frozen=True):
         return self.authority, self.certificate, self.key, self.revoked
 
     @property
-    def warning(self) -> str | None:
-        """A problem with these files that an administrator should fix, or None."""
-        used = (
+    def _lifetimes(self) -> tuple[lifetimes.Lifetime, ...]:
+        return (
             *lifetimes.of_chain(str(self.file), self.certificate),
             *lifetimes.of_authorities("ca_file in [tls]", self.authority),
             *lifetimes.of_lists("crl.pem", self.revoked or ""),
         )
-        found = lifetimes.warnings(used, time.time())
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether the certificate or a CA has expired or is not yet valid."""
+        return bool(self.untimely) or lifetimes.any_failed(self._lifetimes, time.time())
+
+    @property
+    def warning(self) -> str | None:
+        """A problem with these files that an administrator should fix, or None."""
+        found = lifetimes.warnings(self._lifetimes, time.time())
         if self.untimely and not found:
             found = [f"{self.file}: {self.untimely}: renew it, or correct the host's clock"]
         stray = lifetimes.stray_lists(

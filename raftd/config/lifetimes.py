@@ -32,11 +32,15 @@ class Lifetime(msgspec.Struct, frozen=True):
     start: float
     end: float
     remedy: str = _RELOAD
-    start_counts: bool = True
-    """Whether the certificate or list is rejected before `start`."""
+    is_essential: bool = True
+    """Whether the node's connections fail outside the period. That is not so for a revocation list
+    or a client's certificate, which are also accepted before `start`."""
 
     def is_valid(self, now: float) -> bool:
-        return now <= self.end and (self.start <= now or not self.start_counts)
+        return now <= self.end and (self.start <= now or not self.is_essential)
+
+    def has_failed(self, now: float) -> bool:
+        return self.is_essential and not self.is_valid(now)
 
     def warning(self, now: float) -> str | None:
         left = self.end - now
@@ -51,16 +55,27 @@ class Lifetime(msgspec.Struct, frozen=True):
 
 
 def warnings(lifetimes: Iterable[Lifetime], now: float) -> list[str]:
-    """Return the warnings that are due, ordered by expiry."""
-    # Of the renewals of one certificate, only the best counts: a valid one with the latest expiry.
-    worst_first = sorted(lifetimes, key=lambda lifetime: (lifetime.is_valid(now), lifetime.end))
-    best = {lifetime.identity: lifetime for lifetime in worst_first}
+    """Return the warnings that are due: first the failures, and otherwise ordered by expiry."""
+    current = _best_renewals(lifetimes, now)
+    current.sort(key=lambda lifetime: (not lifetime.has_failed(now), lifetime.end))
     messages = []
-    for lifetime in sorted(best.values(), key=lambda lifetime: lifetime.end):
+    for lifetime in current:
         message = lifetime.warning(now)
         if message:
             messages.append(message)
     return messages
+
+
+def any_failed(lifetimes: Iterable[Lifetime], now: float) -> bool:
+    """Return whether one of the node's certificates or CAs is invalid, and has no valid renewal."""
+    return any(lifetime.has_failed(now) for lifetime in _best_renewals(lifetimes, now))
+
+
+def _best_renewals(lifetimes: Iterable[Lifetime], now: float) -> list[Lifetime]:
+    """Return the best renewal of each certificate: a valid one with the latest expiry."""
+    worst_first = sorted(lifetimes, key=lambda lifetime: (lifetime.is_valid(now), lifetime.end))
+    best = {lifetime.identity: lifetime for lifetime in worst_first}
+    return list(best.values())
 
 
 def summary(messages: list[str]) -> str | None:

@@ -25,18 +25,23 @@ def read(settings: Etcd, peers_ca: Path | None) -> Credentials:
     return Credentials(trusted, certificate, key, settings.cert_file or Path(), revoked=trusted)
 
 
+def lifetimes_of(settings: Etcd, files: Credentials) -> tuple[lifetimes.Lifetime, ...]:
+    """Return the lifetimes of everything in `files`, the result of `read`."""
+    ca_file = str(settings.ca_file)
+    return (
+        *lifetimes.of_chain(str(settings.cert_file), files.certificate),
+        *lifetimes.of_authorities(ca_file, files.authority),
+        *lifetimes.of_lists(ca_file, files.authority),
+    )
+
+
 def warnings(
     settings: Etcd, files: Credentials, others: Iterable[lifetimes.Lifetime], now: float
 ) -> list[str]:
     """Return the warnings about `files`, the result of `read`, and about the `others` in use."""
     ca_file = str(settings.ca_file)
     trusted = files.authority
-    used = (
-        *lifetimes.of_chain(str(settings.cert_file), files.certificate),
-        *lifetimes.of_authorities(ca_file, trusted),
-        *lifetimes.of_lists(ca_file, trusted),
-        *others,
-    )
+    used = (*lifetimes_of(settings, files), *others)
     return [*lifetimes.warnings(used, now), *lifetimes.stray_lists(ca_file, trusted, trusted)]
 
 

@@ -176,15 +176,21 @@ class Admission:
 
     def _facts(self) -> Iterator[Fact]:
         if self._settings.is_encrypted and (cause := self._warning()):
-            yield Fact("certificate", cause)
+            used = (*port_tls.lifetimes_of(self._settings, self._files), *self._other_lifetimes())
+            yield Fact("certificate", cause, never_muted=lifetimes.any_failed(used, time.time()))
         if cause := self._unprotected(self._list):
             yield Fact("port-unprotected", cause)
 
-    def _warning(self) -> str | None:
+    def _other_lifetimes(self) -> list[lifetimes.Lifetime]:
+        """Return the lifetimes of the certificates that are in none of the configured files."""
         others = self._list.lifetimes
         if self._own is not None:
             remedy = "check the node's log to see why it cannot renew the certificate"
             others = [*others, *lifetimes.of_chain("the etcd port", self._own.pair[0], remedy)]
+        return others
+
+    def _warning(self) -> str | None:
+        others = self._other_lifetimes()
         return lifetimes.summary(
             port_tls.warnings(self._settings, self._files, others, time.time())
         )

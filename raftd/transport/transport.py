@@ -235,23 +235,17 @@ class Transport:
             if known is not None:
                 known.close()
 
-    @property
-    def warning(self) -> str | None:
-        """Why others cannot connect to this node, or else a warning about its certificate."""
+    def facts(self) -> Iterator[Fact]:
+        """Report why others cannot connect to this node, and problems with its certificate."""
         if self._server is not None and self._server.problem is not None:
-            return self._server.problem
+            yield Fact("member-warning", self._server.problem)
         if (own := self.presented) is None:
-            return None
+            return
         if own.untimely and self._server is not None and self._server.connections:
             # Peers have connected since, so they trust it: a clock was corrected.
             own = msgspec.structs.replace(own, untimely="")
-        return own.warning
-
-    def facts(self) -> Iterator[Fact]:
-        """Report `warning`."""
-        listens = self._server is None or self._server.problem is None
-        if cause := self.warning:
-            yield Fact("certificate" if listens else "member-warning", cause)
+        if cause := own.warning:
+            yield Fact("certificate", cause, never_muted=own.has_failed)
 
     def trouble_with(self, name: str) -> str | None:
         """Return why calls to this peer fail, or None if no reason is known."""

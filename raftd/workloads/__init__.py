@@ -13,6 +13,7 @@ This package does no IO, reads no clock, and needs only the standard library.
     disk_users    which replicated disks a service must not start without
     jobs          the runs of `raftctl once`
     reboots       the turn to reboot
+    dangers       the agents' warnings that no mute may hide
     finding_codes the severity, the subject and the effects of each kind of finding
     mutes         the warnings that an administrator has accepted
     clocks        the time on which a majority of the members agree

@@ -59,7 +59,8 @@ class Kind(NamedTuple):
     blocks: Blocks = Blocks.NO_HOST
     effects: Effect = Effect.NONE
     never_muted: bool = False
-    """Only a warning needs this mark, because no critical finding can be muted."""
+    """Only a warning needs this mark, because no critical finding can be muted. A single cause can
+    have the same mark (raftd.findings)."""
 
     @property
     def can_be_muted(self) -> bool:

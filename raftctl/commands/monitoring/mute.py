@@ -29,7 +29,7 @@ from raftd.workloads.keys import MUTES
 from raftd.workloads.mutes import MUTABLE, Mute, decode_all, encode
 
 if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Status
+    from raftd.ha.cluster.responses import Finding, Status
 
 _EXAMPLES = """
 raftctl mute service-local-data redis-server
@@ -63,7 +63,8 @@ def mute(
     current and future subjects. Without arguments, the command lists the mutes.
 
     A muted warning stays visible, but does not affect health checks or alerts on any host. Muting
-    never changes what is safe to stop or reboot.
+    never changes what is safe to stop or reboot. The dangerous causes of replica-setup,
+    service-setup, certificate and member-warning are reported despite a mute.
 
     The exit status is 0 even if no warning matches. It is 6 for the codes that cannot be muted:
     critical codes, not-ready, no-tolerance and state-diverged.
@@ -83,6 +84,8 @@ def mute(
     if changed := _prune(session, now_ms).get(name) != value:
         survey.do(session, calls.put(MUTES + name, value, None))
     message = f"{code} is {'now' if changed else 'already'} muted for {subject or 'all subjects'}"
+    if any(_dangers(new, status)):
+        message += " except for its dangerous causes"
     message += f" until {formats.moment(new.until_ms)}" if seconds else ""
     notes = [*_notes(new, status), *_old_nodes(status)]
     _print(session, _fields(new, status) | {"changed": changed, "warnings": notes}, message, *notes)
@@ -146,9 +149,27 @@ def _prune(session: CommandSession, now_ms: int) -> dict[str, str]:
     return records
 
 
+def _covered(mute: Mute, status: Status) -> Iterator[Finding]:
+    """Yield the current warnings with the mute's code and subject."""
+    for finding in findings.of(status):
+        if mute.covers(finding["code"], finding["severity"], finding["subject"]):
+            yield finding
+
+
 def _matches(mute: Mute, status: Status) -> list[str]:
-    found = findings.of(status)
-    return [f["subject"] for f in found if mute.covers(f["code"], f["severity"], f["subject"])]
+    """Return the subjects of the current warnings that the mute silences."""
+    covered = _covered(mute, status)
+    return [finding["subject"] for finding in covered if not finding.get("never_muted")]
+
+
+def _dangers(mute: Mute, status: Status) -> Iterator[str]:
+    """Yield a note for each warning that stays active despite the mute."""
+    for finding in _covered(mute, status):
+        if finding.get("never_muted"):
+            yield (
+                f"{mute.code} stays active for {finding['subject']}, because it has a cause that is"
+                " too serious to be muted: run `raftctl doctor`"
+            )
 
 
 def _fields(mute: Mute, status: Status) -> dict[str, Any]:
@@ -157,7 +178,8 @@ def _fields(mute: Mute, status: Status) -> dict[str, Any]:
 
 
 def _notes(mute: Mute, status: Status) -> Iterator[str]:
-    if not _matches(mute, status):
+    yield from _dangers(mute, status)
+    if not any(_covered(mute, status)):
         others = ", ".join(_matches(Mute(mute.code, ""), status))
         yield "no current warning matches" + (others and f"; {mute.code} is reported for {others}")
     for each in findings.of(status):
@@ -186,6 +208,8 @@ def _list(session: CommandSession) -> None:
         texts = each.code, each.subject or "(all)", until, ", ".join(_matches(each, status)) or "-"
         rows.append([*map(table.Cell, texts)])
     lines = table.render(heads, rows, printer.columns, printer.paint) if rows else ["No mutes."]
+    for listed in found:
+        lines += map(clean, _dangers(listed, status))
     printer.lines([*lines, *map(clean, _old_nodes(status))])
 
 

@@ -30,8 +30,8 @@ def findings(facts: ServiceFacts, disks: Collection[str]) -> Iterator[Finding]:
                 " start the service without its disk. Upgrade raftd there, then reload the agent"
             )
             command = f"systemctl reload {facts.quoted_agent}"
-            yield finding("replica-setup", unit, cause, command, node)
+            yield finding("replica-setup", unit, cause, command, node, never_muted=True)
         elif report.checks_disks and lacking and (status.is_running or status.is_held):
             cause = f"the service is on {node}, but {advice(unit, min(lacking))}"
             command = f"systemctl cat {facts.quoted_unit}"
-            yield finding("replica-setup", unit, cause, command, node)
+            yield finding("replica-setup", unit, cause, command, node, never_muted=True)

@@ -12,11 +12,13 @@ from raftd.workloads.condition import Service
 from raftd.workloads.disk_rules import DISKLESS
 from raftd.workloads.disks import Disk
 
+_ABOUT_DEVICE = "Choose DEVICE with `lsblk -f`, because a resync overwrites it"
+
 
 def findings(
     name: str, disk: Disk, units: Mapping[str, Service], status: ClusterStatus
 ) -> Iterator[Finding]:
-    """Yield the findings about a disk, most urgent first: only the first of each code is shown."""
+    """Yield the findings about a disk. The causes of one code are shown in this order."""
     disk = disk.seen_by(status.cluster_id, status.responding)
     hosts = disk.record.hosts
     users = [unit for unit, service in units.items() if is_used_by(name, service)]
@@ -61,9 +63,16 @@ def _hardware(name: str, disk: Disk) -> Iterator[Finding]:
         peer = disk.record.peer_of(host)
         device = f"{report.path} on {host}"
         if report.stalled and (report.view.primary or disk.listing(host).me):
-            advice = f"Do not power off {host}, because {peer} cannot take over. Repair the device"
+            advice = (
+                f"Do not power off {host}, because {peer} is not known to have a current, working"
+                " copy. Repair the device"
+            )
             if disk.is_current(peer) and not disk.reports[peer].stalled:
-                advice = f"Repair the device, or cut the power of {host} to fail over to {peer}"
+                advice = (
+                    f"Repair the device, or cut the power of {host} to fail over to {peer}. That"
+                    f" interrupts all services on {host}; first check with `raftctl status` that"
+                    " the node is safe to stop and that each service has a standby"
+                )
             cause = f"{device} has not completed any request for 30 s. {advice}"
             yield finding("replica-stalled", name, cause, command, host, involved=disk.record.hosts)
         if report.file_system_errors:
@@ -87,17 +96,20 @@ def _hardware(name: str, disk: Disk) -> Iterator[Finding]:
 def _setup(name: str, disk: Disk, status: ClusterStatus) -> Iterator[Finding]:
     for host in disk.record.hosts:
         if disk.state(host) == disks.ABSENT:
-            yield finding("replica-setup", name, f"{host} has no copy", _add(name, disk), host)
+            cause = f"{host} has no copy. {_ABOUT_DEVICE}"
+            yield finding("replica-setup", name, cause, _add(name, disk), host, never_muted=True)
         elif host not in disk.reports and host in status.responding:
             cause = f"the replica daemon on {host} is not running"
             command = f"systemctl enable --now {quote(f'raftd-replica@{name}')}"
-            yield finding("replica-setup", name, cause, command, host)
+            yield finding("replica-setup", name, cause, command, host, never_muted=True)
     for host, report in disk.reports.items():
         if report.problem:
             cause = f"writes are not protected on {host}: {report.problem}"
-            # The name of a device that is not attached may belong to another drive by now.
-            device = "DEVICE" if report.view.disk == DISKLESS else report.path
-            yield finding("replica-setup", name, cause, _add(name, disk, device), host)
+            command = _add(name, disk, report.path)
+            if report.view.disk == DISKLESS:  # the device's name may belong to another drive by now
+                cause += f". {_ABOUT_DEVICE}"
+                command = _add(name, disk)
+            yield finding("replica-setup", name, cause, command, host, never_muted=True)
 
 
 def _owners(name: str, disk: Disk) -> Iterator[Finding]:
@@ -111,7 +123,7 @@ def _owners(name: str, disk: Disk) -> Iterator[Finding]:
                 )
                 kind, _, account = owner.partition(" ")
                 command = join(["getent", "passwd" if kind == "user" else "group", account])
-                yield finding("replica-setup", name, cause, command, second)
+                yield finding("replica-setup", name, cause, command, second, never_muted=True)
 
 
 def _links(name: str, disk: Disk) -> Iterator[Finding]:
@@ -139,7 +151,8 @@ def _nfs(name: str, disk: Disk) -> Iterator[Finding]:
             causes.append(f"{' and '.join(disk.reports)} differ in their {what}")
     if causes:
         command = "less /usr/share/doc/raftd/docs/ha/nfs.md"
-        yield finding("replica-nfs", name, f"NFS cannot fail over safely: {causes[0]}", command)
+        cause = f"NFS cannot fail over safely: {'; '.join(causes)}"
+        yield finding("replica-nfs", name, cause, command)
 
 
 def _redundancy(name: str, disk: Disk) -> Iterator[Finding]:
@@ -155,9 +168,15 @@ def _redundancy(name: str, disk: Disk) -> Iterator[Finding]:
     cause = f"only {good} is known to have current data; the copy on {other} {disk.describe(other)}"
     if state == disks.DIVERGED:
         command = f"raftctl disks discard {quote(name)}"
-        why = f"split-brain: {other} has writes that the current copy on {good} lacks"
+        loss = (
+            f"Discarding loses the writes that only {other} has. To keep them, first save an image"
+            " of its device"
+        )
+        cause += f". {loss}"
+        why = f"split-brain: {other} has writes that the current copy on {good} lacks. {loss}"
         yield finding("replica-diverged", name, why, command, other)
     elif state in {disks.FAILED, disks.ABSENT}:
+        cause += f". {_ABOUT_DEVICE}"
         command = _add(name, disk)
     elif state == disks.STALE:
         command = "journalctl -e -k -g drbd"

@@ -16,6 +16,8 @@ from raftd.workloads import jobs
 from raftd.workloads.jobs import SUCCESS, Run, Sighting
 from raftd.workloads.keys import JOBS
 
+_ABOUT_DELETING = "Deleting the record permits a new run, so check that no host is running the job"
+
 
 def findings(workloads: Workloads, status: ClusterStatus, now_ms: int) -> Iterator[Finding]:
     for job, run in workloads.jobs.items():
@@ -24,7 +26,7 @@ def findings(workloads: Workloads, status: ClusterStatus, now_ms: int) -> Iterat
     for key in workloads.damaged:
         if key.startswith(JOBS):
             job = key.removeprefix(JOBS)
-            cause = f"the value of {key} is invalid"
+            cause = f"the value of {key} is invalid. {_ABOUT_DELETING}"
             yield finding("job-failed", job, cause, _delete_command(job))
 
 
@@ -37,7 +39,8 @@ def _job(job: str, run: Run, now_ms: int) -> Iterator[Finding]:
     which = f"the run that started on {run.node} {age} ago"
     if run.lost:
         cause = (
-            f"{which} has no recorded result: {run.lost}. To repeat the run, delete its record and"
+            f"{which} has no recorded result: {run.lost}. The job may have finished or may still"
+            f" be running, so check {run.node} first. To repeat the run, delete its record and"
             " start the job again"
         )
         yield finding("job-lost", job, cause, _delete_command(job))
@@ -49,6 +52,7 @@ def _job(job: str, run: Run, now_ms: int) -> Iterator[Finding]:
         yield finding("job-overdue", job, cause, "systemctl list-timers --all")
     elif jobs.is_in_the_future(run, now_ms, run.every_ms):
         cause = f"the job cannot run: a wrong clock puts its last start {age} in the future"
+        cause += f". {_ABOUT_DELETING}"
         yield finding("job-failed", job, cause, _delete_command(job))
 
 

@@ -37,7 +37,8 @@ def mark_muted(causes: list[Finding], workloads: Workloads, now_ms: int) -> Iter
     """Yield each finding, marked as muted if a current mute covers it."""
     current = [mute for mute in workloads.mutes.values() if not mute.has_expired(now_ms)]
     for cause in causes:
-        is_muted = any(mute.covers(cause.code, cause.severity, cause.subject) for mute in current)
+        is_covered = any(mute.covers(cause.code, cause.severity, cause.subject) for mute in current)
+        is_muted = is_covered and not cause.never_muted
         yield replace(cause, muted=is_muted)
 
 
@@ -66,7 +67,7 @@ def _reboot_turn(workloads: Workloads, status: ClusterStatus, now_ms: int) -> It
         cause = f"the host has held the reboot turn for {age}, so no other host can reboot"
         yield finding("reboot-stuck", turn.node, cause, "journalctl -e -u raftd-reboot", turn.node)
     if REBOOT in workloads.damaged:
-        cause = f"the value of {REBOOT} is invalid"
+        cause = f"the value of {REBOOT} is invalid. Delete it only if no host is rebooting"
         yield finding("reboot-stuck", CLUSTER, cause, f"raftctl kv delete {REBOOT}")
 
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from raftd.api.diagnosis.service_facts import SHOW_FENCES, ServiceFacts
 from raftd.findings import Finding, by_host, finding
-from raftd.workloads import agents
+from raftd.workloads import agents, dangers
 from raftd.workloads.agents import FENCE_MISSING, UNFENCED, Report
 from raftd.workloads.condition import Service
 
@@ -44,6 +44,7 @@ def unused_files(units: Mapping[str, Service]) -> Iterator[Finding]:
             cause = (
                 f"this file in /etc/raftd/units on {', '.join(sorted(nodes))} has no effect: no"
                 " elected unit has its name. Rename the file and reload the agent, or remove it"
+                " if no service needs these settings"
             )
             yield finding("settings-unused", file, cause, "raftctl units", min(nodes))
 
@@ -56,7 +57,14 @@ def _foreign_disks(facts: ServiceFacts) -> Iterator[Finding]:
                 f" ({', '.join(units)}), so a failover can lose acknowledged writes. See"
                 " ha/disks.md in raftd's manual"
             )
-            yield finding("replica-setup", facts.unit, cause, "drbdadm dump all", candidate.node)
+            yield finding(
+                "replica-setup",
+                facts.unit,
+                cause,
+                "drbdadm dump all",
+                candidate.node,
+                never_muted=True,
+            )
 
 
 def _address_conflicts(facts: ServiceFacts) -> Iterator[Finding]:
@@ -91,7 +99,8 @@ def _unfenced(facts: ServiceFacts) -> Iterator[Finding]:
         node = facts.holder.node
         cause = (
             f"the service runs on {node} without the fencing that its configuration requires."
-            " Make sure that a raftd-fence@ service works on that host, then restart the set"
+            " Make sure that a raftd-fence@ service works on that host, then restart the set,"
+            " which interrupts the service"
         )
         yield finding("service-unfenced", facts.unit, cause, SHOW_FENCES, node)
 
@@ -155,22 +164,26 @@ def _differing_standbys(facts: ServiceFacts) -> Iterator[Finding]:
 
 
 def _configuration(facts: ServiceFacts) -> Iterator[Finding]:
-    problems = []
-    warnings = []
+    dangerous = []
+    harmless = []
     for node, report in _reports(facts):
-        if report.settings:
-            problems.append(_Problem(node, report.settings))
-        warnings += [_Problem(node, text) for text in report.warnings]
+        for text in (report.settings, *report.warnings):
+            if dangers.is_dangerous(text):
+                dangerous.append(_Problem(node, text))
+            elif text:
+                harmless.append(_Problem(node, text))
     obstacles = facts.holder_report.obstacles
     if obstacles and facts.service.says_it_runs:
         text = f"a restart would fail: {', '.join(obstacles)}"
-        problems.append(_Problem(facts.holder.node, text))
-    parts = [f"on {node}: {text}" for node, text in problems]
-    if warnings:
-        parts.append(by_host(warnings))
-    if parts:
-        host = (problems or warnings)[0].node
-        yield finding("service-setup", facts.unit, "; ".join(parts), _show_set(facts), host)
+        dangerous.append(_Problem(facts.holder.node, text))
+    problems = dangerous + harmless
+    if problems:
+        cause = by_host(problems)
+        command = _show_set(facts)
+        host = problems[0].node
+        yield finding(
+            "service-setup", facts.unit, cause, command, host, never_muted=bool(dangerous)
+        )
 
 
 def _reports(facts: ServiceFacts) -> Iterator[tuple[str, Report]]:

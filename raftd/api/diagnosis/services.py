@@ -92,7 +92,10 @@ def _failed(facts: ServiceFacts) -> Finding:
 
 def _held(facts: ServiceFacts) -> Finding:
     node = facts.holder.node
-    cause = f"the service is in maintenance mode on {node} and will not fail over"
+    cause = (
+        f"the service is in maintenance mode on {node} and will not fail over. Resume it only"
+        " after the maintenance, because raftd may then start, restart or move it"
+    )
     command = f"raftctl units resume {facts.quoted_unit}"
     return finding("service-held", facts.unit, cause, command, involved=[node])
 
@@ -113,7 +116,7 @@ def _ailing(facts: ServiceFacts) -> Finding:
         holder = holder._replace(state=facts.holder_report.failure)
     cause = f"the service is unhealthy; {_describe_states(facts, [holder])}"
     if is_stuck:
-        cause += ", and no standby can take over"
+        cause += ", and no standby is eligible"
     warning = finding("service-ailing", facts.unit, cause, command, holder.node)
     if is_stuck and is_failing_check:
         return replace(warning, severity=CRITICAL)
@@ -154,21 +157,37 @@ def _failed_side_jobs(facts: ServiceFacts) -> Iterator[Finding]:
 
 
 def _standbys(facts: ServiceFacts) -> Iterator[Finding]:
-    node = facts.holder.node
     faulty = [standby for standby in facts.standbys if facts.service.is_faulty(standby)]
-    why = "no other host runs its agent"
-    command, host = _show_missing_agent(facts, running={node})
+    has_eligible = len(faulty) < len(facts.standbys)
+    if has_eligible and faulty:
+        cause = f"a standby is not eligible; {_describe_faults(facts, faulty)}"
+        command = _show_failure(facts, faulty[0])
+        yield finding("standby-broken", facts.unit, cause, command, faulty[0].node)
+    if not has_eligible and len(facts.status.members) > 1:
+        yield _no_standby(facts, faulty)
+
+
+def _no_standby(facts: ServiceFacts, faulty: list[Candidate]) -> Finding:
+    """Return the finding for a service without an eligible standby.
+
+    Any standby in the queue may still take over, for example after a repair that raftd has not
+    seen. Only an empty queue proves that the service cannot fail over."""
+    node = facts.holder.node
+    host: str | None
     if faulty:
-        why = _describe_faults(facts, faulty)
+        faults = _describe_faults(facts, faulty)
+        cause = f"a failover from {node} may fail, because no standby is eligible; {faults}"
         command = _show_failure(facts, faulty[0])
         host = faulty[0].node
-    if len(faulty) < len(facts.standbys):
-        if faulty:
-            cause = f"a standby cannot take over; {why}"
-            yield finding("standby-broken", facts.unit, cause, command, host)
-    elif len(facts.status.members) > 1:
-        cause = f"the service cannot fail over from {node}; {why}"
-        yield finding("service-no-standby", facts.unit, cause, command, host, involved=[node])
+    elif facts.service.standbys:
+        silent = ", ".join(standby.node for standby in facts.service.standbys)
+        cause = f"a failover from {node} may fail, because there is no response from {silent}"
+        command = "raftctl status"
+        host = None
+    else:
+        cause = f"the service cannot fail over from {node}; no other agent has requested its lock"
+        command, host = _show_missing_agent(facts, running={node})
+    return finding("service-no-standby", facts.unit, cause, command, host, involved=[node])
 
 
 def _describe_faults(facts: ServiceFacts, faulty: list[Candidate]) -> str:

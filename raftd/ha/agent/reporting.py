@@ -27,7 +27,7 @@ from raftd.ha.local.runner import Runner
 from raftd.ha.local.settings import Settings, path_of
 from raftd.ha.systemd.unit import Unit, ip_of
 from raftd.ha.systemd.unit_set import disks_in
-from raftd.workloads import agents, keys
+from raftd.workloads import agents, dangers, keys
 from raftd.workloads.agents import Report
 from raftd.workloads.services import agent_of
 
@@ -98,12 +98,12 @@ class Reporting:
             return
         phase = _PHASES[state]
         is_running = state is State.RUNNING
-        # The report has room for only one warning about the configuration.
-        warning = self._io_warning()
-        if not warning:
-            warning = self._file_check.poll(now, self._compare_file) or known.settings
-        if not warning and is_running:
-            warning = self._set_warning(runner)
+        file_warning = self._io_warning() or self._file_check.poll(now, self._compare_file)
+        set_warning = self._set_warning(runner) if is_running else ""
+        # The report has room for only one warning about the configuration. A harmless one may be
+        # muted, so it must not take the place of a dangerous one.
+        warnings = [text for text in (file_warning, known.settings, set_warning) if text]
+        warning = max(warnings, key=dangers.is_dangerous, default="")
         runner.external.poll(runner.root.since if is_running else "")
         check_settings = self._settings.check
         mounts = sorted(name for name in runner.units if name.endswith(".mount"))
@@ -251,9 +251,8 @@ class Reporting:
     def _set_warning(self, runner: Runner) -> str:
         """Return a warning if the set has changed since its start, or an empty string."""
         if names := runner.unstarted:
-            return (
-                f"its set has grown, and does not run whole until `systemctl start {join(names)}`"
-            )
+            command = f"systemctl start {join(names)}"
+            return f"{dangers.INCOMPLETE_SET}, and does not run whole until `{command}`"
         margins = self._tenure.margins
         if margins == Margins(ADDRESS_TTL_S) and margins.ttl_s < self._tenure.choice.wanted.ttl_s:
             return (

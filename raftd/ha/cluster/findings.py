@@ -51,6 +51,7 @@ def make(code: str, subject: str, cause: str, command: str, host: str | None = N
         "host": host,
         "blocks_reboot": kind.blocks is Blocks.ALL_HOSTS,
         "muted": False,
+        "never_muted": not kind.can_be_muted,
     }
 
 

@@ -44,6 +44,7 @@ class Finding(TypedDict):
     host: NotRequired[str | None]
     blocks_reboot: bool
     muted: NotRequired[bool]
+    never_muted: NotRequired[bool]
 
 
 class Status(TypedDict):

@@ -23,6 +23,7 @@ from raftd.ha.systemd.unit import (
     service_for,
 )
 from raftd.ha.systemd.unit_set import Graph, SetUnit, discover, lock_names, side_triggers
+from raftd.workloads import dangers
 
 Sets = Mapping[str, Sequence[SetUnit]]
 """The members of each set, by the name of its elected unit."""
@@ -64,7 +65,7 @@ class Verdict(NamedTuple):
         if self.can_continue and not self.at_boot:
             # systemd cannot load the elected unit, which `StartBlockers` already reports.
             return ""
-        return f"the agent's next start will be refused: {self.refusal}"
+        return f"{dangers.REFUSED_SET}: {self.refusal}"
 
 
 def unsaved_sets(graph: Graph, files: Files) -> Sets:

@@ -19,6 +19,7 @@ from raftd.ha.base.text import clean
 from raftd.ha.local import settings
 from raftd.ha.local.settings import CheckSettings, Settings
 from raftd.ha.systemd.unit import Unit, ip_of
+from raftd.workloads import dangers
 
 _MAX_FILES = 20
 _PYTHON = "/usr/bin/python3"
@@ -122,7 +123,7 @@ def deleted_file(units: Collection[Unit]) -> str:
         for path in (unit.path, *drop_ins):
             if path.startswith("/etc/") and not os.path.lexists(path):
                 return (
-                    f"{clean(path)} was deleted, which changes the set at the next boot: restore"
+                    f"{clean(path)} was deleted, which {dangers.DELETED_UNIT_FILE}: restore"
                     " the file, or confirm the change with `systemctl daemon-reload`"
                 )
     return ""

@@ -60,7 +60,7 @@ def _mixed_versions(reports: Mapping[str, NodeReport]) -> Iterator[Finding]:
     mismatch = _describe_mismatch({name: report.version for name, report in reports.items()})
     if mismatch:
         oldest = min(reports.values(), key=version_of)
-        cause = f"the raftd version is {mismatch}; upgrade and restart the older nodes"
+        cause = f"the raftd version is {mismatch}; upgrade the older nodes one at a time"
         yield finding("versions-mixed", CLUSTER, cause, "apt policy raftd", oldest.name)
 
 
@@ -72,7 +72,7 @@ def _mixed_setting(setting: str, vitals: Mapping[str, Vitals]) -> Iterator[Findi
         outlier = min(sorted(values), key=lambda name: counts[values[name]])
         cause = (
             f"the setting is {mismatch}; set the same value on all nodes, and restart the"
-            " nodes that you change"
+            " changed nodes one at a time with `raftctl restart`"
         )
         yield finding("limits-mixed", setting, cause, f"editor /etc/raftd/{outlier}.toml", outlier)
 

@@ -98,4 +98,6 @@ def finding_of(fact: Fact, node: str) -> Finding:
     subject = fact.subject or node
     command = fact.command or show_journal(node)
     host = fact.host or node
-    return finding(fact.code, subject, fact.cause, command, host, involved=[node])
+    return finding(
+        fact.code, subject, fact.cause, command, host, involved=[node], never_muted=fact.never_muted
+    )

@@ -67,7 +67,7 @@ def too_large(vitals: Mapping[str, Vitals]) -> Iterator[Finding]:
                     cause = (
                         f"the next log entry ({size} bytes) is too large for {limited}, whose"
                         f" message limit is {limit} bytes; raise {_ENTRY} on {limited} and restart"
-                        " that node"
+                        " that node with `raftctl restart`"
                     )
                     command = f"editor /etc/raftd/{limited}.toml"
                     yield finding("member-problem", name, cause, command, limited)

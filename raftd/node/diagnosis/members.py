@@ -63,7 +63,7 @@ def _down(facts: ClusterFacts, member: MemberStatus) -> Finding:
     cause = "the node does not respond"
     if heard_ms := facts.heard_ms(name):
         cause += f" (last contact {duration(min(heard_ms.values()))} ago)"
-    why = member.problem or "the network is dropping packets, or the host or process is hung"
+    why = member.problem or "cause unknown; its host may be off, frozen or partitioned"
     if is_unresolved(why) and (remedy := links.remedy(facts.status.node, member, why)):
         cause += f": {why}; {remedy.advice}"
         return finding("member-down", name, cause, remedy.command, remedy.on)

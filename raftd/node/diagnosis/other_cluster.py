@@ -38,7 +38,10 @@ def explain(facts: ClusterFacts, cause: Finding) -> Finding:
         f"{foreign[cause.subject]}. {verdict}: {_majority(facts, list(foreign))}. Before you change"
         f" any node, {TWO_CLUSTERS}"
     )
-    return replace(cause, cause=text, command="raftctl status", host=cause.subject)
+    # The member may have been muted for its reinstallation, but services can run in both clusters.
+    return replace(
+        cause, cause=text, command="raftctl status", host=cause.subject, never_muted=True
+    )
 
 
 def _is_certain(foreign: dict[str, str]) -> bool:

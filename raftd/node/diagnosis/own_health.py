@@ -21,7 +21,8 @@ def findings(core: Core, elections: int, now: float) -> Iterator[Finding]:
     name = core.state.name
     health = core.health
     if health.wrong_state:
-        yield finding("state-diverged", name, health.wrong_state, "raftctl reseed", name)
+        cause = f"{health.wrong_state}. Reseeding replaces this node's keys with the leader's"
+        yield finding("state-diverged", name, cause, "raftctl reseed", name)
     yield from _disk(core)
     if health.backoff.is_active:
         left = duration(int((health.backoff.until - now) * 1000))

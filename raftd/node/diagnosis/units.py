@@ -92,13 +92,19 @@ def _outdated() -> Iterator[Fact]:
     if not units:
         return
     cause = f"outdated libraries are still in use by {', '.join(units)}"
-    fences = [each for each in units if each.startswith("raftd-fence@")]
-    if all(each.startswith("raftd@") for each in units):
+    if all(unit.startswith("raftd@") for unit in units):
         yield Fact("restart-pending", cause, "raftctl restart")
         return
-    steps = ["raftctl drain", *(f"systemctl restart {quote(each)}" for each in fences)]
-    cause += ". To load the new ones, move the services off this host at a convenient time"
-    yield Fact("restart-pending", cause, " && ".join([*steps, "raftctl undrain"]))
+    fences = [unit for unit in units if unit.startswith("raftd-fence@")]
+    # Restarting a watchdog daemon would stop the services that a plain drain has left behind.
+    steps = ["raftctl drain --strict" if fences else "raftctl drain"]
+    steps += [f"systemctl restart {quote(fence)}" for fence in fences]
+    steps.append("raftctl undrain")
+    cause += (
+        ". To load the new ones, move the services off this host at a convenient time, which"
+        " briefly interrupts them"
+    )
+    yield Fact("restart-pending", cause, " && ".join(steps))
 
 
 def invocation(unit: str) -> str:

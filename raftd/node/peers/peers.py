@@ -111,7 +111,7 @@ class Peers:
             " clusters, and services can run in both (split-brain). Before you stop any node,"
             f" {TWO_CLUSTERS}"
         )
-        yield Fact("member-warning", cause)
+        yield Fact("member-warning", cause, never_muted=True)
 
     def set_address(self, name: str, address: str) -> None:
         self._network.set_peer(name, address)

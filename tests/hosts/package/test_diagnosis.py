@@ -84,7 +84,7 @@ def full_disk(hosts, leader, other):
 def partition(hosts, leader, other):
     hosts.cut(leader.name)
     says(other, "doctor", f"member-down {leader.name}.*no-tolerance")
-    says(leader, "doctor", f"no-quorum.*partition has isolated {leader.name}")
+    says(leader, "doctor", f"no-quorum.*partition may have isolated {leader.name}")
     hosts.heal(leader.name)
     says(other, "explain", f"Cause +network partition: {leader.name}")
 

@@ -126,3 +126,13 @@ def test_a_muted_warning_stays_visible_and_hides_no_other(raftctl, status):
     done = raftctl("doctor")
     heads = ["WARNING job-failed report", f"(muted) WARNING {LOCAL} db.service"]
     assert (done.code, done.text.splitlines()[::4]) == (1, heads)
+
+
+def test_muting_a_dangerous_cause_says_that_the_warning_stays_active(raftctl, status):
+    danger = make("replica-setup", "shop", "writes are not protected", "ls")
+    status["findings"] = [danger | {"never_muted": True}]
+    stored = result(raftctl, "mute", "replica-setup", "shop")
+    assert (stored["changed"], stored["matches"]) == (True, [])
+    (note,) = stored["warnings"]
+    assert "stays active for shop" in note
+    assert note in raftctl("mute").text

@@ -49,11 +49,10 @@ async def test_random_mutes_change_only_the_mark(autojump_clock, tmp_path, monke
                 records[key] = dice.choice(dice.choice([CURRENT, INEFFECTIVE]))
                 await host.put("raftd/mutes/" + "".join(key), records[key])
                 for subject in sorted(SUFFIXES[""]):
-                    each = finding(
-                        code, subject, "cause", "command", involved=[dice.choice(["n1", "n2"])]
-                    )
+                    each = finding(code, subject, "cause", "command")
+                    each = replace(each, blocks_reboot=dice.random() < 0.5)
                     made.append(replace(each, severity=CRITICAL) if dice.random() < 0.2 else each)
-            before = replace(before, findings=ordered(made, "n1"))
+            before = replace(before, findings=tuple(made))
             covered = {
                 (code, subject, WARNING)
                 for (code, suffix), value in records.items()
@@ -64,6 +63,8 @@ async def test_random_mutes_change_only_the_mark(autojump_clock, tmp_path, monke
                 replace(each, muted=(each.code, each.subject, each.severity) in covered)
                 for each in before.findings
             )
+            if "not-ready" not in codes:
+                expected = ordered(expected, "n1")
             assert await health(host).status(caller=DAEMON) == replace(before, findings=expected)
             marked += sum(each.muted for each in expected)
     assert marked > 100

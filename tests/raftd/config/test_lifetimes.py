@@ -60,3 +60,12 @@ def test_the_last_quarter_is_due_without_a_valid_renewal(days, expected):
     for order in (twins, twins[::-1]):
         found = [each.partition(":")[0] for each in lifetimes.warnings([*order, healthy], 0)]
         assert found == ([f"it {expected}"] if expected else [])
+
+
+def test_only_an_invalid_certificate_of_the_node_is_a_failure_and_is_listed_first():
+    client = Lifetime("client", "client", -9 * DAY, -2 * DAY, is_essential=False)
+    expired = Lifetime("own", "own", -9 * DAY, -DAY)
+    expiring = Lifetime("own", "own", -9 * DAY, DAY)
+    assert not lifetimes.any_failed([client, expired, expiring], 0)
+    assert lifetimes.any_failed([client, expired], 0)
+    assert lifetimes.warnings([client, expired], 0)[0].startswith("own has expired")

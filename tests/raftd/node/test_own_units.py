@@ -58,7 +58,7 @@ def test_old_libraries_are_reported_until_the_unit_has_restarted(root):
     link(root / f"run/systemd/units/invocation:{fence}", "first")
     for unit in (fence, "raftd@a.service", "raftd-address@stopped.service"):
         link(root / "run/raftd-outdated" / unit, "first")
-    steps = f"raftctl drain && systemctl restart {fence} && raftctl undrain"
+    steps = f"raftctl drain --strict && systemctl restart {fence} && raftctl undrain"
     for unit, command in ((fence, steps), ("raftd@a.service", "raftctl restart")):
         (found,) = examine("a", 0)
         assert (found.command, unit in found.cause) == (command, True)

@@ -167,7 +167,7 @@ async def test_a_slow_name_server_is_asked_once_and_an_absent_one_is_not_needed_
 async def test_with_tls_a_node_listens_everywhere_until_it_knows_its_address(names, known):
     names.update(known)
     async with node("tls+tcp://a:0") as server, node() as client:
-        assert server.warning is None
+        assert warnings(server) == []
         assert await reaches(client, f"tls+tcp://127.0.0.5:{port_of(server)}")
         names["a"] = ["127.0.0.3"]
         await until(lambda: not listens(server, "127.0.0.5"))
@@ -176,10 +176,12 @@ async def test_with_tls_a_node_listens_everywhere_until_it_knows_its_address(nam
 
 async def test_without_tls_a_node_reports_why_its_name_gives_no_usable_address(names, caplog):
     async with node("tcp://a:0") as server:
-        assert "cannot resolve the name a" in server.warning
+        assert "cannot resolve the name a" in warnings(server)[0]
         names["a"] = ["127.0.1.1"]
-        await until(lambda: "a resolves to the loopback address 127.0.1.1" in server.warning)
-        assert server.warning in caplog.messages
+        await until(
+            lambda: "a resolves to the loopback address 127.0.1.1" in "".join(warnings(server))
+        )
+        assert warnings(server)[0] in caplog.messages
         server.address = str(server._server._listening.address)
         assert listens(server, "127.0.1.1")
         assert not listens(server, "127.0.0.5")
@@ -190,7 +192,7 @@ async def test_without_tls_a_node_reports_why_its_name_gives_no_usable_address(n
 async def test_a_node_listens_on_all_addresses_of_its_name_and_on_no_other(names, scheme, name):
     names.update(a=["127.0.0.2", "127.0.0.3"], localhost=["127.0.0.1"])
     async with node(f"{scheme}://{name}:0") as server:
-        assert server.warning is None
+        assert warnings(server) == []
         assert all(listens(server, ip) for ip in names[name])
         assert not listens(server, "127.0.0.5")
 
@@ -202,16 +204,16 @@ async def test_a_node_waits_for_its_address_and_calls_nobody_meanwhile(
     here, address = {"127.0.0.1"}, f"{scheme}://127.0.0.3:{free_port()}"
     monkeypatch.setattr(listening, "_is_local", here.__contains__)
     async with node(address) as server, node(f"{scheme}://127.0.0.1:0") as client:
-        assert "this host does not have the address 127.0.0.3" in server.warning
+        assert "this host does not have the address 127.0.0.3" in warnings(server)[0]
         await trio.sleep(0.05)
-        assert caplog.messages == [server.warning]
+        assert caplog.messages == warnings(server)
         assert await trouble(server, "a", client.address) is None
         with pytest.raises(Unreachable, match="waiting for its listen address"):
             await server.call("a", b"x", 5)
         here.add("127.0.0.3")
         assert await reaches(server, client.address)
         assert await reaches(client, address)
-        assert server.warning is None
+        assert warnings(server) == []
 
 
 async def test_an_address_can_be_checked_before_a_node_starts():
@@ -221,3 +223,7 @@ async def test_an_address_can_be_checked_before_a_node_starts():
     await listening.check_listen(server.address)
     with pytest.raises(CannotListen, match="no such address"):
         await listening.check_listen("tls+tcp://203.0.113.77:7001")
+
+
+def warnings(transport):
+    return [fact.cause for fact in transport.facts()]

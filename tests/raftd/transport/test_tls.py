@@ -291,11 +291,13 @@ async def test_a_certificate_outside_its_validity_causes_a_warning_until_a_peer_
         transport(Echo(), LISTEN, credentials=early) as server,
         calling(of(place, "node2")) as client,
     ):
-        assert "certificate is not yet valid" in (server.warning or "")
-        assert client.warning is None
+        (fact,) = server.facts()
+        assert "certificate is not yet valid" in fact.cause
+        assert fact.never_muted
+        assert not list(client.facts())
         client.set_peer("node1", server.address)
         assert await eventually(lambda: client.call("node1", b"x", 5)) == b"x"
-        assert server.warning is None
+        assert not list(server.facts())
 
 
 async def test_the_reason_for_a_failed_connection_is_logged_once(

@@ -86,6 +86,17 @@ def test_a_holder_reports_unstarted_units_and_blockers_of_the_next_start(three, 
         assert (f"`systemctl start {ADDRESS}`" in said.settings) == is_unstarted
 
 
+def test_a_harmless_warning_does_not_displace_a_dangerous_one(three):
+    world = three()
+    holder = world["node1"]
+    holder.file_state = "enabled"
+    holder.kill_elect()
+    world.run(30)
+    holder.settings = Settings(SLOW)
+    world.run(4)
+    assert "the agent's next start will be refused" in report(world, "node1").settings
+
+
 def test_a_holder_whose_job_lacks_its_program_leaves_only_for_a_better_host(three, monkeypatch):
     world = three()
     failure = "has failed (/usr/bin/app is missing)"
