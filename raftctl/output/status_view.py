@@ -170,7 +170,7 @@ def _following(member: Member, status: Status) -> Row:
     term = member.get("term")
     match, behind = member.get("match_index"), member.get("behind")
     if not match and not member["reachable"]:
-        match = behind = None  # 0 only means that a new leader does not know it yet
+        match = behind = None  # nodes up to 0.6.0 report 0 if the leader does not know it
     return [
         role(member),
         contact(member, status["node"]),

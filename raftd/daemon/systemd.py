@@ -134,6 +134,8 @@ def _followers(report: NodeReport) -> str:
     if not report.peers:
         return "no other members"
     last = min(report.peers, key=lambda peer: peer.match_index)
+    if not last.match_index:
+        return f"lag of {last.name} unknown"
     behind = report.missing(last.match_index)
     return "all others up to date" if not behind else f"{last.name} {behind} entries behind"
 

@@ -17,6 +17,7 @@ The main loop:
 Health and time:
     health.py     disk and state problems, and whether this node may be the leader
     lag.py        how long this node has been unable to apply or commit entries
+    commit_history.py  what the cluster had committed five seconds ago
     backoff.py    keeps a leader that has failed from being reelected too soon
     clock.py      wall-clock time according to a majority of the voters
     timings.py    latency histograms for the metrics

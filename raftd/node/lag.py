@@ -10,6 +10,7 @@ from __future__ import annotations
 import trio
 
 from raftd.node.applying.applier import Applier
+from raftd.node.commit_history import CommitHistory
 from raftd.node.core import Core
 from raftd.raft.state import LEADER
 
@@ -42,6 +43,8 @@ class Lag:
         self._blocked_at = -1
         """The commit index at the last check, or -1 if there were no uncommitted entries."""
         self._blocked_s = 0.0
+        self.commits = CommitHistory(core.state)
+        """Recorded at each check, so that it needs no timer of its own."""
 
     @property
     def uncommitted_s(self) -> float:
@@ -78,6 +81,7 @@ class Lag:
                 await self._scheduler.within(self._interval)
             self._poll()
             self._check_commits()
+            self.commits.record(trio.current_time())
             if self.seconds:
                 self._still_behind.unpark_all()
 

@@ -144,20 +144,20 @@ class Node:
         self._expiry = Expiry(core, self.applier, self.renewals, self.leases.append)
         self.handovers = Handovers(core, self.peers, self.reads, self.writes)
 
-        self.members = Members(core, self.peers, self.renewals)
-        self.keys = Keys(core, network, self.peers, self.members, self.shared_settings())
         self.log_view = LogView(core, self.applier)
         examination = Examination(
             core, self.peers, self.log_view, self.recorder.unplanned_elections
         )
         self.examination = examination
-        for facts in (network_facts, self.keys.facts, self.peers.facts):
-            examination.add_source(facts)
         write_test = WriteTest(core, self.writes)
         voter = self.renewals.voter
         self.status_view = Status(
             core, self.applier, self.peers, examination, self.lag, write_test, voter, self.leases
         )
+        self.members = Members(core, self.peers, self.renewals, self.status_view)
+        self.keys = Keys(core, network, self.peers, self.members, self.shared_settings())
+        for facts in (network_facts, self.keys.facts, self.peers.facts):
+            examination.add_source(facts)
         self.degradation = Degradation(core, self.peers, self.lag)
         self.leadership = Leadership(core, self.peers, self.lag, self.leases)
         self.history = History(core, self.applier, self.snapshots)

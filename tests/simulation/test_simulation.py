@@ -61,6 +61,8 @@ def test_every_kind_of_fault_has_happened() -> None:
         "follower commits first",
         "command in another entry again",
         "outcome found in the log",
+        "safe to stop: stopped a lagging voter",
+        "safe to stop: a voter needed a snapshot",
     ):
         assert faults[situation], f"no seed comes to: {situation}"
 

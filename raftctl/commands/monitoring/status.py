@@ -46,6 +46,9 @@ def status(session: CommandSession, checks: bool) -> int:
 
     For each member, CONTACT is when it last responded, MATCH is the last log index known to match
     the leader's, BEHIND is its replication lag in entries, and LOG is the index range of its log.
+    DISK is the size of its log, snapshots and state. A figure that is unknown is shown as "-".
+
+    Tolerates and Safe to stop do not count a voter that is five seconds behind or needs a snapshot.
 
     Without a quorum, the command shows this node's view of the cluster. The exit status is 0 if the
     cluster accepts writes, and 4 if it does not.

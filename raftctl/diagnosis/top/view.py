@@ -6,6 +6,7 @@ All text is wrapped in `Text`, so that rich never interprets a name as markup.
 from __future__ import annotations
 
 import math
+import textwrap
 import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
@@ -48,15 +49,20 @@ def screen(reading: Reading, history: Sequence[Rates], size: tuple[int, int], bl
         _members(reading.status, width // 4),
         _trends(history, max(1, width - _BEFORE_SPARKLINE), blocks),
         _units(reading),
-        _findings(reading.status),
     ]
-    sections = [each for each in sections if each]
-    parts: list[RenderableType] = [_headline(reading.status), _sizes(reading)]
+    sections = [rows for rows in sections if rows]
+    parts: list[RenderableType] = [_headline(reading.status, width), _sizes(reading)]
     room = height - len(parts)
-    has_gaps = sum(map(len, sections)) + len(sections) <= room
-    for rows, lines in zip(sections, _share(room, [*map(len, sections)]), strict=True):
+    wanted = [len(rows) for rows in sections]
+    wanted.append(len(_findings(reading.status, width, room)))
+    has_gaps = sum(wanted) + len(wanted) <= room
+    shares = _share(room, wanted)
+    sections.append(_findings(reading.status, width, shares[-1]))
+    for rows, lines in zip(sections, shares, strict=True):
         shown = rows if len(rows) <= lines else rows[: lines - 1]
-        parts += [Text()] * has_gaps + [_table(shown, width)]
+        if has_gaps:
+            parts.append(Text())
+        parts.append(_table(shown, width))
         if len(shown) < len(rows):
             parts.append(_text(f"and {len(rows) - len(shown)} more", "dim"))
     return Group(*parts)
@@ -101,10 +107,11 @@ def _table(rows: Sequence[Row], width: int) -> Table:
     return table
 
 
-def _headline(status: Status) -> Text:
+def _headline(status: Status, width: int) -> Text:
     line = _text(f"{time.strftime('%H:%M:%S')}  {status['node']}  ", "bold")
     if not status["writable"]:
-        return line.append(_text(f"CANNOT WRITE: {status.get('reason')}", _BAD))
+        text = clean(f"CANNOT WRITE: {status.get('reason')}")
+        return line.append(_text(cut(text, max(3, width - line.cell_len), "..."), _BAD))
     spare = status["failures_tolerated"]
     line.append("can write", _GOOD)
     line.append(clean(f"  leader {status.get('leader')}  term {status['term']}"))
@@ -132,12 +139,14 @@ def _members(status: Status, name_width: int) -> list[Row]:
     for member in unreachable_first:
         role = member["role"] if member["reachable"] else "no answer"
         uptime_ms = member.get("uptime_ms")
+        # Nodes up to 0.6.0 report a match of 0 if the leader does not know it.
+        is_lag_known = member["reachable"] or member.get("match_index")
         cells = [
             cut(member["name"], name_width, "..."),
             f"{role}, drained" if member.get("drained") else role,
             member.get("term"),
             member.get("applied_index"),
-            member.get("behind"),
+            member.get("behind") if is_lag_known else None,
             None if uptime_ms is None else formats.duration(uptime_ms),
             member.get("version"),
         ]
@@ -171,10 +180,23 @@ def _units(reading: Reading) -> list[Row]:
     return rows if rows[1:] else []
 
 
-def _findings(status: Status) -> list[Row]:
+def _findings(status: Status, width: int, height: int) -> list[Row]:
+    """Return the findings, wrapped to `width`. Half a cause can mislead, so a finding that does not
+    fit into `height` lines is shown without its cause."""
+    ordered = sorted(findings.of(status), key=findings.is_muted)
+    if not ordered:
+        return [(_GOOD, ["No findings."])]
     rows: list[Row] = [("bold", ["FINDINGS (run raftctl doctor for fixes)"])]
-    for each in sorted(findings.of(status), key=findings.is_muted):
-        style = _BAD if findings.is_critical(each) else _WARNING
-        text = f"{findings_view.mark(each)}{each['code']}  {findings.message(each)}"
-        rows.append(("dim" if findings.is_muted(each) else style, [text]))
-    return rows if rows[1:] else [(_GOOD, ["No findings."])]
+    free_lines = max(0, height - len(rows) - len(ordered))
+    for finding in ordered:
+        style = _BAD if findings.is_critical(finding) else _WARNING
+        if findings.is_muted(finding):
+            style = "dim"
+        label = f"{findings_view.mark(finding)}{finding['code']}"
+        text = clean(f"{label}  {findings.message(finding)}")
+        lines = textwrap.wrap(text, max(3, width), subsequent_indent="  ", break_on_hyphens=False)
+        if len(lines) - 1 > free_lines:
+            lines = [cut(clean(f"{label}  {finding['subject']}: ..."), width, "...")]
+        free_lines -= len(lines) - 1
+        rows += [(style, [line]) for line in lines]
+    return rows

@@ -10,10 +10,9 @@ from pathlib import Path
 import trio
 
 from raftd.api.metrics.families import Samples
+from raftd.node.admin.data_size import part_sizes
 from raftd.node.core import Core
 from raftd.scheduler.future import Future
-
-_DIRECTORIES = {"log": "wal", "snapshots": "snapshots", "state": "state"}
 
 Sizes = tuple[dict[str, int], int]
 """The size of each part of the data directory, and the free space, in bytes."""
@@ -46,10 +45,6 @@ def _resident_bytes() -> int:
 
 
 def _sizes(data: Path) -> Sizes:
-    parts = dict.fromkeys(_DIRECTORIES, 0)
-    for part, directory in _DIRECTORIES.items():
-        for file in (data / directory).rglob("*"):
-            with suppress(FileNotFoundError):
-                parts[part] += file.stat().st_size
+    parts = part_sizes(data)
     disk = os.statvfs(data)
     return parts, disk.f_bavail * disk.f_frsize

@@ -33,6 +33,7 @@ class Member(TypedDict):
     priority: NotRequired[int | None]
     clock_ms: NotRequired[int | None]
     warnings: list[str]
+    why_not_spare: NotRequired[str | None]
 
 
 class Finding(TypedDict):
@@ -75,6 +76,7 @@ class Quorum(TypedDict):
     tolerates: int
     answering: list[str]
     may_fail: int
+    caught_up: NotRequired[list[str] | None]
 
 
 class Change(TypedDict):

@@ -189,7 +189,11 @@ def problem(status: Status) -> str | None:
         return f"{status['node']} is not a member"
     if trouble := own.get("problem"):
         return f"{own['name']}: {trouble}"
-    return None if status["writable"] else f"the cluster cannot write: {status.get('reason')}"
+    if not status["writable"]:
+        return f"the cluster cannot write: {status.get('reason')}"
+    if reason := own.get("why_not_spare"):  # the next host could not stop yet
+        return f"{own['name']} {reason}"
+    return None
 
 
 def why_unsafe_to_stop(status: Status, node: str | None = None) -> str | None:
@@ -202,6 +206,12 @@ def why_unsafe_to_stop(status: Status, node: str | None = None) -> str | None:
     for each in findings.of(status):
         if each["code"] == "data-deleted":
             return findings.message(each)
-    silent = [each["name"] for each in status["members"] if not each["reachable"]]
-    why = f"no response from {', '.join(silent)}" if silent else "run `raftctl status` for details"
+    voters = [member for member in status["members"] if member["voter"]]
+    silent = [voter["name"] for voter in voters if not voter["reachable"]]
+    reasons = [f"no response from {', '.join(silent)}"] if silent else []
+    for voter in voters:
+        reason = voter.get("why_not_spare")
+        if reason and voter["reachable"]:
+            reasons.append(f"{voter['name']} {reason}")
+    why = "; ".join(reasons) or f"a quorum is {status['quorum']} of {status['voters']} voters"
     return f"the cluster cannot write without {node}: {why}"

@@ -1,13 +1,14 @@
 """Assesses a membership change: the quorums before and after it, and any reason to refuse it.
 
-The leader decides this from the responses that it has received recently. If the change is `refused`
-but also `forcible`, an administrator may know better, for example that a host will be back soon.
+The leader decides this from the responses that it has received recently (`assess`). `with_spares`
+then discounts the voters that respond but cannot be relied on. If the change is `refused` but also
+`forcible`, an administrator may know better, for example that a host will be back soon.
 Safety does not depend on this: a change that cannot be committed only stops the cluster.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 import msgspec
 
@@ -65,6 +66,44 @@ def assess(state: View, now: float, change: Change) -> ChangeReport:
         reason = _no_quorum_left(change, after)
         return msgspec.structs.replace(report, refused=reason, forcible=True)
     return report
+
+
+def with_spares(report: ChangeReport, change: Change, excluded: Mapping[str, str]) -> ChangeReport:
+    """Correct a report of `assess` for the voters that are not spares (`Spares.excluded`).
+
+    This refuses only a change that takes away a voter that counts. A lagging voter can therefore
+    always be removed or replaced."""
+    before = _without(report.before, excluded)
+    after = _without(report.after, excluded)
+    corrected = msgspec.structs.replace(report, before=before, after=after)
+    if report.refused is not None and not report.forcible:
+        return corrected
+    reasons = [f"{name} {excluded[name]}" for name in after.answering if name in excluded]
+    outdated = _warnings(change, report.before, report.after)
+    others = [warning for warning in report.warnings if warning not in outdated]
+    warnings = (*_warnings(change, before, after), *reasons, *others)
+    corrected = msgspec.structs.replace(corrected, warnings=warnings)
+    remaining = len(after.caught_up or ())
+    loses_a_voter = remaining < len(before.caught_up or ())
+    if report.refused is None and loses_a_voter and remaining < after.quorum:
+        refused = (
+            f"the cluster would lose its quorum: {after.quorum} of {len(after.voters)} voters are"
+            f" needed, but {' and '.join(reasons)}"
+        )
+        return msgspec.structs.replace(corrected, refused=refused, forcible=True)
+    return corrected
+
+
+def _without(side: QuorumReport, excluded: Mapping[str, str]) -> QuorumReport:
+    caught_up = tuple(name for name in side.answering if name not in excluded)
+    may_fail = max(0, len(caught_up) - side.quorum)
+    return msgspec.structs.replace(side, caught_up=caught_up, may_fail=may_fail)
+
+
+def responding(state: View, now: float) -> list[str]:
+    """Return the voters that have recently responded to the leader, whose `state` this is."""
+    answers = _answers(state, now)
+    return [name for name in state.configuration.voters if answers(name)]
 
 
 def _answers(state: View, now: float) -> Callable[[str], bool]:

@@ -6,7 +6,7 @@ A new member is still a learner, and becomes a voter when it is running and has 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from itertools import pairwise
 from typing import assert_never
@@ -17,9 +17,10 @@ import trio
 from raftd.config import revocation, settings
 from raftd.errors import Busy, CallFailed, NoQuorum, OutcomeUnknown, Refused
 from raftd.node.admin import key_rules, transfers
-from raftd.node.admin.assessment import assess
+from raftd.node.admin.assessment import assess, responding, with_spares
 from raftd.node.admin.clocks import agreed_time_ms
 from raftd.node.admin.reports import ChangeReport
+from raftd.node.admin.status import Status
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
 from raftd.node.requests.peer_calls import at_leader, attempt
@@ -55,10 +56,11 @@ _decode_report = msgspec.msgpack.Decoder(ChangeReport).decode
 
 
 class Members:
-    def __init__(self, core: Core, peers: Peers, renewals: Renewals) -> None:
+    def __init__(self, core: Core, peers: Peers, renewals: Renewals, status: Status) -> None:
         self._core = core
         self._state = core.state
         self._peers = peers
+        self._status = status
         self._voter_changes = VoterChanges(core, renewals)
 
     async def change(
@@ -95,6 +97,9 @@ class Members:
             report = await self._ask(change, True, force, deadline)
         except OutcomeUnknown as error:
             raise NoQuorum(str(error)) from error  # a dry run changes nothing
+        if _affects_quorum(change) and report.before.caught_up is None:  # the leader runs 0.6.0
+            excluded = await self._poll_excluded(report.before.answering, deadline)
+            report = with_spares(report, change, excluded)
         if dry_run or _is_refused(report, force):
             return report
         before, _ = self._state.configurations[-1]
@@ -104,6 +109,15 @@ class Members:
             with trio.move_on_at(deadline):
                 return self._done(report, change, await self._find(change, before))
             raise
+
+    async def _poll_excluded(self, voters: Iterable[str], deadline: float) -> dict[str, str]:
+        """Poll these voters, and return `Spares.excluded`. Raises NoQuorum."""
+        left = max(0.001, deadline - trio.current_time())
+        timeout = min(self._state.settings.election_timeout[0], left / 2)
+        spares = await self._status.poll_spares(voters, timeout)
+        if spares is None:
+            raise NoQuorum("the leader changed or does not respond; nothing was done")
+        return spares.excluded
 
     async def _ask(
         self, change: Change, dry_run: bool, force: bool, deadline: float
@@ -153,11 +167,13 @@ class Members:
             await self._peers.check_revoked(change.revoked)
         if isinstance(change, UseToken) or key_rules.token_of(change) is not None:
             change = key_rules.stamped(change, await agreed_time_ms(self._core, self._peers))
-        with trio.move_on_at(deadline):
-            await self._wait_for_turn(state)
-        if state.role is not Role.LEADER:
-            raise NoQuorum("this node is no longer the leader")
-        report = self._assess(change)
+        await self._wait_for_turn(deadline)
+        if _affects_quorum(change):
+            excluded = await self._poll_excluded(responding(state, trio.current_time()), deadline)
+            await self._wait_for_turn(deadline)  # another change may have begun meanwhile
+            report = with_spares(self._assess(change), change, excluded)
+        else:
+            report = self._assess(change)
         if dry_run or _is_refused(report, force):
             return report
         try:
@@ -202,10 +218,16 @@ class Members:
                 " restart it"
             )
 
-    async def _wait_for_turn(self, state: View) -> None:
-        """Wait until no other change is under way. With a majority, that takes only a moment."""
-        while state.role is Role.LEADER and membership.why_busy(state) is not None:
-            await self._core.progressed.park()
+    async def _wait_for_turn(self, deadline: float) -> None:
+        """Wait until no other change is under way. With a majority, that takes only a moment.
+
+        Raises NoQuorum unless this node is still the leader."""
+        state = self._state
+        with trio.move_on_at(deadline):
+            while state.role is Role.LEADER and membership.why_busy(state) is not None:
+                await self._core.progressed.park()
+        if state.role is not Role.LEADER:
+            raise NoQuorum("this node is no longer the leader")
 
     async def _wait(self, index: int, term: int | None, change: Change) -> None:
         """Wait until the entry is committed and, if a voter leaves, until the change is
@@ -233,6 +255,10 @@ class Members:
         return msgspec.structs.replace(
             report, refused=None, index=index, join=join, addresses=dict(members.addresses)
         )
+
+
+def _affects_quorum(change: Change) -> bool:
+    return not isinstance(change, KeyChange | RevokeCertificates)
 
 
 def _removes_voter(change: Change, members: Configuration) -> bool:

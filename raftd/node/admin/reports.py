@@ -14,7 +14,9 @@ class PeerReport(msgspec.Struct, frozen=True):
 
     name: str
     match_index: int
+    """0 if the leader does not know yet what the follower has saved."""
     last_contact_ms: int | None
+    """The time since the last response, or else since the leader began to contact the follower."""
     refused: str | None = None
 
 
@@ -33,6 +35,8 @@ class Vitals(msgspec.Struct, frozen=True):
     next."""
     next_entry_bytes: dict[str, int] = {}
     """On a leader, the size of the first committed entry that each follower lacks."""
+    data_bytes: int | None = None
+    """The size of the log, the snapshots and the state, if known. 0.6.0 lacks this field."""
 
 
 class NodeReport(msgspec.Struct, frozen=True):
@@ -51,6 +55,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     applied_index: int
     snapshot_index: int
     disk_used_bytes: int
+    """The size of the log and the snapshot, without the state."""
     uptime_ms: int
     has_quorum: bool
     """Whether this node is the leader, a majority responded within the last election timeout,
@@ -94,7 +99,18 @@ class NodeReport(msgspec.Struct, frozen=True):
     """Whether the node runs on data files that were deleted. 0.5.0 lacks this field."""
     restore_wait_ms: int = 0
     handovers: bool = False
-    """Whether the node supports raftd.node.sessions.handovers. 0.6.0 lacks this field."""
+    """Whether the node supports raftd.node.sessions.handovers. 0.6.0 lacks this field and the
+    following ones."""
+    due_index: int | None = None
+    """What the cluster had committed five seconds ago, if known (raftd.node.commit_history)."""
+    voters: tuple[str, ...] = ()
+    outgoing_voters: tuple[str, ...] = ()
+    """The two halves of this node's latest configuration."""
+
+    @property
+    def saved_commit_index(self) -> int:
+        """The last saved entry that this node knows to be committed. Every leader has it too."""
+        return min(self.last_index, self.commit_index)
 
     @property
     def rank(self) -> int:
@@ -120,7 +136,7 @@ class MemberStatus(msgspec.Struct, frozen=True):
     last_contact_ms: int | None = None
     match_index: int | None = None
     behind: int | None = None
-    """How many entries are missing from this member's durable log."""
+    """How many entries are missing from this member's durable log, if that is known."""
     term: int | None = None
     first_index: int | None = None
     last_index: int | None = None
@@ -140,6 +156,9 @@ class MemberStatus(msgspec.Struct, frozen=True):
     """How far the member's clock is ahead of the queried node's."""
     warnings: tuple[str, ...] = ()
     """What an administrator should check, although the member works."""
+    why_not_spare: str | None = None
+    """Why this voter adds no failure tolerance (raftd.node.admin.spares), as a phrase that follows
+    its name. None without a leader."""
 
 
 class ClusterStatus(msgspec.Struct, frozen=True):
@@ -189,7 +208,10 @@ class QuorumReport(msgspec.Struct, frozen=True):
     answering: tuple[str, ...]
     """The voters that respond now, or would after the change."""
     may_fail: int
-    """How many of the responding voters may fail."""
+    """How many more voters may fail."""
+    caught_up: tuple[str, ...] | None = None
+    """The responding voters that count as spares (raftd.node.admin.spares). None if that was not
+    examined, as by a leader of 0.6.0."""
 
 
 class ChangeReport(msgspec.Struct, frozen=True):

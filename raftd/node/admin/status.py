@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Sequence
 from functools import partial
 
 import msgspec
 import trio
 
 import raftd
-from raftd.node.admin import speeds
+from raftd.node.admin import member_status, speeds
+from raftd.node.admin.data_size import DataSize
 from raftd.node.admin.poll import poll
-from raftd.node.admin.reports import ClusterStatus, MemberStatus, NodeReport, PeerReport
+from raftd.node.admin.reports import ClusterStatus, MemberStatus, NodeReport, PeerReport, Vitals
+from raftd.node.admin.spares import Spares
 from raftd.node.admin.write_test import OUTAGE_S, WriteTest
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.node.diagnosis import cluster
 from raftd.node.diagnosis.cluster_facts import ClusterFacts
-from raftd.node.diagnosis.differences import wrong_clocks
 from raftd.node.diagnosis.examination import Examination
 from raftd.node.lag import Lag
 from raftd.node.peers.peers import Peers
@@ -24,7 +26,6 @@ from raftd.node.requests.leases import Leases
 from raftd.node.sessions.voter import Voter
 from raftd.quantities import duration
 from raftd.raft import quorum
-from raftd.raft.configuration import Configuration
 from raftd.raft.state import Role
 from raftd.scheduler.future import Future
 from raftd.state_machine.state_hash import context_of
@@ -58,6 +59,7 @@ class Status:
         self._write_test = write_test
         self._voter = voter
         self._leases = leases
+        self._data_size = DataSize(core)
         self._started = trio.current_time()
         self._leader: tuple[str | None, int] = (None, 0)
         self._leader_since_ms: int | None = None
@@ -71,6 +73,7 @@ class Status:
                 if self._leader[0] is not None:
                     self._leaderless_since = trio.current_time()
                 self._leader = leader
+                self._lag.commits.record(trio.current_time())
                 self._leader_since_ms = self._now_ms() if leader[0] is not None else None
             await self._core.roles_changed.park()
 
@@ -92,10 +95,15 @@ class Status:
 
     async def _answer_with_vitals(self) -> ReportResponse:
         began_ms = self._now_ms()
-        vitals = await self._examination.vitals()
+        vitals = await self._vitals(is_local=False)
         middle_ms = (began_ms + self._now_ms()) // 2  # of the round trip, as `poll` assumes
         report = msgspec.structs.replace(self.report(), vitals=vitals, time_ms=middle_ms)
         return ReportResponse(msgspec.msgpack.encode(report))
+
+    async def _vitals(self, *, is_local: bool) -> Vitals:
+        self._data_size.start()
+        vitals = await self._examination.vitals(is_local=is_local)
+        return msgspec.structs.replace(vitals, data_bytes=await self._data_size.total_bytes())
 
     def report(self) -> NodeReport:
         state = self._state
@@ -150,6 +158,9 @@ class Status:
             data_lost=self._health.data_lost,
             restore_wait_ms=self._leases.restore_wait_ms(),
             handovers=True,
+            due_index=self._lag.commits.due_index(now),
+            voters=state.configuration.voters,
+            outgoing_voters=state.configuration.outgoing_voters,
         )
 
     def _now_ms(self) -> int:
@@ -176,7 +187,7 @@ class Status:
         asked_ms = self._now_ms()
         deadline = trio.current_time() + timeout
         self._write_test.start()
-        examined = self._core.scheduler.in_task(partial(self._examination.vitals, is_local=True))
+        examined = self._core.scheduler.in_task(partial(self._vitals, is_local=True))
         reports = await poll(self._peers, state.peers, timeout, vitals=True)
         vitals = await examined
         if self._core.raft.has_quorum() or any(report.has_quorum for report in reports.values()):
@@ -199,31 +210,43 @@ class Status:
         )
         return msgspec.structs.replace(status, findings=cluster.findings(facts))
 
+    async def poll_spares(self, names: Iterable[str], timeout: float) -> Spares | None:
+        """Poll these members to find the spare voters. Return None if no leader responds."""
+        others = [name for name in names if name in self._state.peers]
+        reports = await poll(self._peers, others, timeout)
+        reports[self._state.name] = self.report()
+        return self._spares(reports)
+
+    def _spares(self, reports: dict[str, NodeReport]) -> Spares | None:
+        leader = _leader(reports)
+        if leader is None:
+            return None
+        refused = self._peers.refused
+        accepted = {name: report for name, report in reports.items() if name not in refused}
+        return Spares(leader, accepted, self._state.configuration, self._state.settings)
+
     def _combine(self, reports: dict[str, NodeReport]) -> ClusterStatus:
         """Return the status of the cluster, given the reports of the members that responded."""
         state = self._state
         configuration = state.configuration
         own = reports[state.name]
         leader = _leader(reports)
-        followers = {peer.name: peer for peer in leader.peers} if leader is not None else {}
-        members = tuple(
-            self._member(name, reports.get(name), leader, followers.get(name))
-            for name in configuration.members
-        )
-        healthy = {member.name for member in members if member.reachable and member.problem is None}
-        reason = self._why_not(leader, own, healthy)
+        spares = self._spares(reports)
+        excluded = spares.excluded if spares is not None else {}
+        members = []
+        for name in configuration.members:
+            report = reports.get(name)
+            member = member_status.describe(name, report, leader, configuration, self._peers)
+            members.append(msgspec.structs.replace(member, why_not_spare=excluded.get(name)))
+        reason = self._why_not(leader, own, members)
         writable = reason is None
         # A node whose data files were deleted still works, but would not survive a restart.
-        lost = {name for name, report in reports.items() if report.data_lost}
-        spare = _spare(configuration.voters, healthy - lost)
-        if configuration.is_joint:
-            spare = min(spare, _spare(configuration.outgoing_voters, healthy - lost))
-        needs_every_voter = writable and spare <= 0
-        must_not_stop = []
-        for member in members:
-            is_needed = needs_every_voter and member.voter and member.name in healthy
-            if is_needed or member.name in lost:
-                must_not_stop.append(member.name)
+        must_not_stop = {name for name, report in reports.items() if report.data_lost}
+        if spares is not None:
+            must_not_stop |= spares.needed()
+        failures_tolerated = 0
+        if writable and spares is not None:
+            failures_tolerated = spares.failures_tolerated
         return ClusterStatus(
             node=state.name,
             cluster_id=self._core.disk.identity.cluster_id.hex(),
@@ -235,29 +258,24 @@ class Status:
             reason=reason,
             voters=len(configuration.voters),
             quorum=quorum.size(configuration.voters),
-            failures_tolerated=max(0, spare) if writable else 0,
-            must_not_stop=tuple(must_not_stop),
-            members=_with_clocks(members, reports, own.time_ms),
+            failures_tolerated=failures_tolerated,
+            must_not_stop=tuple(sorted(must_not_stop)),
+            members=member_status.with_clocks(tuple(members), reports, own.time_ms),
             joint=configuration.is_joint,
             removed=state.is_removed,
             grace_ms=max(report.grace_ms for report in reports.values()),
             restore_wait_ms=leader.restore_wait_ms if leader else 0,
         )
 
-    def _why_not(self, leader: NodeReport | None, own: NodeReport, healthy: set[str]) -> str | None:
+    def _why_not(
+        self, leader: NodeReport | None, own: NodeReport, members: Sequence[MemberStatus]
+    ) -> str | None:
         """Return why a write through this node would fail, or None if it would succeed."""
-        configuration = self._state.configuration
         if leader is not None and leader.has_quorum:
             return self._why_not_here(leader.name)
         if (outside := self._outside()) is not None:
             return f"{own.name} {outside}"
-        voters = len(configuration.voters)
-        answering = len(healthy & set(configuration.voters))
-        if answering < quorum.size(configuration.voters):
-            needed = quorum.size(configuration.voters)
-            cause = f"{answering} of {voters} voters respond, {needed} are needed"
-            if self._state.is_only_voter and own.problem:
-                cause = f"the only voter, {own.name}, has a problem: {own.problem}"
+        if cause := self._why_no_quorum(own, members):
             return f"no quorum: {cause}"
         if leader is None:
             return (
@@ -273,6 +291,16 @@ class Status:
             f" {leader.problem or 'has not reached a majority recently'}"
         )
 
+    def _why_no_quorum(self, own: NodeReport, members: Sequence[MemberStatus]) -> str | None:
+        configuration = self._state.configuration
+        if self._state.is_only_voter and own.problem:
+            return f"the only voter, {own.name}, has a problem: {own.problem}"
+        if cause := _why_no_majority(configuration.voters, members):
+            return cause
+        if cause := _why_no_majority(configuration.outgoing_voters, members):
+            return f"the membership change also needs the previous voters: {cause}"
+        return None
+
     def _why_not_here(self, leader: str) -> str | None:
         """Return why this node cannot write although the leader works, or None."""
         state = self._state
@@ -285,51 +313,6 @@ class Status:
             )
         return None
 
-    def _member(
-        self,
-        name: str,
-        report: NodeReport | None,
-        leader: NodeReport | None,
-        progress: PeerReport | None,
-    ) -> MemberStatus:
-        state = self._state
-        refused = self._peers.refused.get(name) or (progress.refused if progress else None)
-        heard = self._peers.heard.get(name)
-        own_contact_ms = None if heard is None else int((trio.current_time() - heard) * 1000)
-        member = MemberStatus(
-            name,
-            state.configuration.addresses.get(name, ""),
-            state.configuration.is_voter(name),
-            "unknown",
-            reachable=report is not None and refused is None,
-            membership=_membership(state.configuration, name),
-            last_contact_ms=own_contact_ms if progress is None else progress.last_contact_ms,
-            match_index=progress.match_index if progress and refused is None else None,
-            problem=refused or self._peers.trouble_with(name),
-        )
-        if report is not None and refused is None:
-            member = msgspec.structs.replace(
-                member,
-                role=report.role,
-                match_index=report.last_index if progress is None else progress.match_index,
-                term=report.term,
-                first_index=report.first_index,
-                last_index=report.last_index,
-                commit_index=report.commit_index,
-                applied_index=report.applied_index,
-                snapshot_index=report.snapshot_index,
-                disk_used_bytes=report.disk_used_bytes,
-                uptime_ms=report.uptime_ms,
-                version=report.version,
-                problem=report.problem,
-                drained=report.drained,
-                priority=report.priority,
-            )
-        if leader is not None and member.match_index is not None:
-            behind = leader.missing(member.match_index)
-            member = msgspec.structs.replace(member, behind=behind)
-        return member
-
 
 def _leader(reports: dict[str, NodeReport]) -> NodeReport | None:
     """Return the report of the leader with the newest term, if there is one."""
@@ -337,32 +320,18 @@ def _leader(reports: dict[str, NodeReport]) -> NodeReport | None:
     return max(leaders, key=lambda report: report.term, default=None)
 
 
-def _with_clocks(
-    members: tuple[MemberStatus, ...], reports: dict[str, NodeReport], own_ms: int
-) -> tuple[MemberStatus, ...]:
-    """Add how far the clocks are ahead of `own_ms`, the members' own warnings, and one for each
-    clock that differs from most others."""
-    clocks = wrong_clocks(reports)
-    completed = []
-    for member in members:
-        report = reports.get(member.name)
-        if report is None:
-            completed.append(member)
-            continue
-        clock_ms = report.time_ms - own_ms
-        warnings = tuple(text for text in (report.warning, clocks.get(member.name)) if text)
-        completed.append(msgspec.structs.replace(member, clock_ms=clock_ms, warnings=warnings))
-    return tuple(completed)
-
-
-def _membership(members: Configuration, name: str) -> str:
-    if name in members.voters:
-        return "voter"
-    if name in members.outgoing_voters:
-        return "leaving"
-    return "joining" if name in members.promotions else "learner"
-
-
-def _spare(voters: tuple[str, ...], healthy: set[str]) -> int:
-    """Return how many healthy voters can fail before there is no majority."""
-    return len(healthy & set(voters)) - quorum.size(voters)
+def _why_no_majority(voters: tuple[str, ...], members: Sequence[MemberStatus]) -> str | None:
+    """Return why too few of these voters work, or None."""
+    needed = quorum.size(voters)
+    responding = [member for member in members if member.name in voters and member.reachable]
+    failing = [member for member in responding if member.problem is not None]
+    working = len(responding) - len(failing)
+    if not voters or working >= needed:
+        return None
+    if not failing:
+        return f"{working} of {len(voters)} voters respond, {needed} are needed"
+    causes = [f"{member.name}: {member.problem}" for member in failing]
+    silent = set(voters) - {member.name for member in responding}
+    if silent:
+        causes.append(f"no response from {', '.join(sorted(silent))}")
+    return f"{working} of {len(voters)} voters can work, {needed} are needed; {'; '.join(causes)}"

@@ -13,6 +13,7 @@ The node that was asked for a status then compares the reports:
     earlier            reads the findings of earlier releases
     cluster            collects the findings, and omits those that others imply
     quorum             whether the cluster can write
+    tolerance          whether it has a voter to spare
     members, links     members that fail or cannot be reached
     other_cluster      members whose hosts run a node of another cluster
     differences        clocks, versions and settings that differ

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from raftd.findings import CLUSTER, Finding, finding
-from raftd.node.diagnosis import links, other_cluster
+from raftd.node.diagnosis import links, other_cluster, tolerance
 from raftd.node.diagnosis.cluster_facts import ClusterFacts
 from raftd.node.diagnosis.host import show_journal
 
@@ -19,7 +19,7 @@ def findings(facts: ClusterFacts) -> Iterator[Finding]:
         cause = "the cluster was just restored or recovered, and grants no leases or locks yet"
         yield finding("restore-waiting", CLUSTER, cause, "raftctl status")
     if status.writable:
-        yield from _tolerance(facts)
+        yield from tolerance.findings(status)
     else:
         yield _not_writable(facts)
 
@@ -65,14 +65,3 @@ def _isolated(facts: ClusterFacts, reason: str) -> Finding:
         f" isolated {asked}"
     )
     return finding("no-quorum", CLUSTER, cause, "ip route", asked)
-
-
-def _tolerance(facts: ClusterFacts) -> Iterator[Finding]:
-    """Report that a failure has left no voter to spare. A voter counts only if it also responds
-    to the leader. A healthy cluster of one or two voters is a choice, and is not reported."""
-    status = facts.status
-    working = _working_voters(facts)
-    left = [name for name in working if facts.unanswered_ms(name) <= facts.silence_ms]
-    if len(left) < status.voters and status.failures_tolerated <= len(working) - len(left):
-        cause = f"one more failure will stop the cluster: a quorum needs {', '.join(left)}"
-        yield finding("no-tolerance", CLUSTER, cause, "raftctl status", involved=left)

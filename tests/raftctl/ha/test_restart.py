@@ -170,3 +170,23 @@ def test_a_node_is_not_restarted_during_a_shutdown(cluster, raftctl):
 def test_a_restart_waits_for_another_restart_or_reboot_on_this_host(cluster, raftctl):
     cluster.alone = False
     assert (raftctl("restart", "--wait", "0").code, cluster.done) == (6, [])
+
+
+def test_a_restart_is_refused_while_another_voter_lags(cluster, raftctl):
+    cluster.status["must_not_stop"] = ["node1", "node2"]
+    cluster.status["members"][2]["why_not_spare"] = "needs a snapshot to catch up"
+    result = raftctl("restart")
+    assert (result.code, cluster.done) == (6, ["take", "free"])
+    assert "without node1: node3 needs a snapshot to catch up" in result.err
+
+
+def test_a_restarted_node_keeps_the_turn_until_it_counts_as_a_spare(cluster, raftctl):
+    def catch_up():
+        own["why_not_spare"] = None
+        cluster.done.append("caught up")
+
+    own = cluster.status["members"][0]
+    cluster.restart = lambda _: own.update(why_not_spare="has not caught up with the log")
+    cluster.later = catch_up
+    assert raftctl("restart").code == 0
+    assert cluster.done == ["take", "caught up", "free"]

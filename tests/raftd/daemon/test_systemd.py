@@ -176,8 +176,12 @@ PEERS = (PeerReport("node2", 100, 5), PeerReport("node3", 97, 5))
         (report("candidate", leader=None), "candidate in term 5, no leader"),
         (report("leader", peers=PEERS), "leader in term 5, node3 3 entries behind"),
         (
-            report("leader", peers=(PeerReport("node2", 0, 5),), began_at=81),
+            report("leader", peers=(PeerReport("node2", 1, 5),), began_at=81),
             "leader in term 5, node2 20 entries behind",
+        ),
+        (
+            report("leader", peers=(PeerReport("node2", 0, 5),)),
+            "leader in term 5, lag of node2 unknown",
         ),
         (report("leader", peers=PEERS[:1]), "leader in term 5, all others up to date"),
         (report("leader"), "leader in term 5, no other members"),

@@ -60,3 +60,14 @@ def test_a_crowded_screen_fits_and_shows_the_trouble(size):
     if size[0] >= 80:
         for part in ("no answer", "not running", "job-failed  [/red]:smile:\\x1b[2J", "▁█"):
             assert part in text
+
+
+@pytest.mark.parametrize("height", [10, 14, 24, 60])
+def test_a_cause_is_shown_completely_or_not_at_all(height):
+    cause = "either the network drops packets, " + "or something else, " * 12 + "or the host is off"
+    crowded = reading(1, [])
+    crowded.status["findings"] = [findings.make("member-down", "n8", cause, "")]
+    console = Console(file=io.StringIO(), width=80, color_system=None)
+    console.print(view.screen(crowded, [Rates(0)], (80, height), view.BLOCKS))
+    text = " ".join(console.file.getvalue().split())
+    assert text.endswith(f"member-down n8: {cause if height >= 24 else '...'}")

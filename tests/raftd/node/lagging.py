@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from functools import partial
 
+from raftd.raft.messages import AppendEntriesRequest, InstallSnapshotRequest
 from raftd.raft.state import Settings
+from raftd.scheduler.future import Future
+from raftd.wire import codec
 from tests.raftd.node.cluster import HEARTBEAT_S, Cluster, Host, running, until
 
 SMALL = Settings(
@@ -37,3 +40,18 @@ async def left_behind(cluster: Cluster, name: str) -> Host:
     await grow(leader, 300)
     await until(lambda: leader.node.core.state.log.first_index > last + 10)
     return leader
+
+
+def lose_entries(host: Host) -> None:
+    """Until the node restarts, it gets all messages except log entries and snapshots."""
+    handlers = host.cluster.network.handlers
+    handle = handlers[host.name]
+
+    def handle_others(request: bytes, peer: str | None) -> Future[bytes | None]:
+        message = codec.decode(request).message
+        has_entries = isinstance(message, AppendEntriesRequest) and message.entries
+        if has_entries or isinstance(message, InstallSnapshotRequest):
+            return Future.done(None)
+        return handle(request, peer)
+
+    handlers[host.name] = handle_others

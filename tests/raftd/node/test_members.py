@@ -27,6 +27,7 @@ from raftd.raft.state import Role
 from raftd.wire import codec, record
 from raftd.wire.client_messages import MembersRequest
 from tests.raftd.node.cluster import Cluster, Host, running, until
+from tests.raftd.node.lagging import lose_entries
 from tests.raftd.node.membership import add, change, voters
 
 
@@ -105,10 +106,12 @@ async def test_the_outcome_of_a_change_is_unknown_if_an_uncommitted_entry_replac
         leader = await cluster.leader()
         raft, state = leader.node.core.raft, leader.node.core.state
         last, term = state.log.last_index, state.current_term
-        cluster.network.isolate(leader.name, cluster.names)
+        for follower in await cluster.followers():
+            lose_entries(follower)
 
         async def replace() -> None:
             await until(lambda: state.log.last_index > last)
+            cluster.network.isolate(leader.name, cluster.names)
             place = (last + 1, term + 1, EntryType.NO_OP)
             entries = (Entry(*place, record.encode(*place, b"", 0)),)
             request = AppendEntriesRequest(term + 1, last, term, last, 1, entries)

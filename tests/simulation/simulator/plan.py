@@ -121,6 +121,8 @@ class Plan(msgspec.Struct, frozen=True):
     """Whether direct sessions must outlast disk and leader faults at the end: see holders.py."""
     clone: bool = False
     """Whether a copy of a member starts at the end: see clones.py."""
+    spares: bool = False
+    """Whether a node that is called safe to stop is stopped at the end: see spares.py."""
 
     def address(self, name: str, port: int = 1) -> str:
         return f"{'tls+' if self.tls else ''}tcp://{name}:{port}"
@@ -306,6 +308,7 @@ def plan(seed: int) -> Plan:
         batch_bytes=random.choice((1, 300, 1 << 18)),
         most_calls=random.choice((8, 64)),
         holders=seed % 16 in {0, 4, 6, 8, 12} and seed % 3 != 1 and "bit rot" not in rates,
+        spares=seed % 2 == 1 and "bit rot" not in rates,
         clone=seed % 4 == 0 and "bit rot" not in rates,
     )
     if seed % 4 == 1:

@@ -148,7 +148,7 @@ class World:
         with self._telling(), Patches() as patches:
             for module, name, value in self.plan.constants:
                 patches.set(module, name, value)
-            more = 500 if self.plan.lasting or self.plan.degraded else 60
+            more = 500 if self.plan.lasting or self.plan.degraded or self.plan.spares else 60
             end = self.plan.duration + 2 * self.plan.liveness + more
             try:
                 virtual_time.run(self.plan.seed, end, self._run)
@@ -237,6 +237,10 @@ class World:
             from tests.simulation.scenarios import holders  # noqa: PLC0415 - it imports this
 
             await holders.check(self)
+        if plan.spares:
+            from tests.simulation.scenarios import spares  # noqa: PLC0415 - it imports this
+
+            await spares.check(self)
 
     async def _clone_one(self) -> None:
         """Only a node that has applied feature level 3 asks."""

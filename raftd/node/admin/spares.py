@@ -1,0 +1,114 @@
+"""The rule for "safe to stop": `Spares` decides which voters the cluster can rely on.
+
+A voter counts as a spare if it could help to commit the next write immediately:
+
+* it responds, both to the node that asks and to the leader;
+* it reports no problem, and still has its data files;
+* it has saved what was committed five seconds ago (raftd.node.commit_history);
+* it needs no snapshot.
+
+A node is safe to stop if the other voters that count are a majority. The status and membership
+changes use this module, and drains, restarts and reboots follow the status. The rule never decides
+whether the cluster accepts writes now.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from raftd.node.admin.reports import NodeReport
+from raftd.raft import quorum
+from raftd.raft.configuration import Configuration
+from raftd.raft.state import Settings
+
+DATA_LOST = "has lost its data files"
+
+
+class Spares:
+    """Applies the rule to the `reports` of the members that have responded, including `leader`."""
+
+    def __init__(
+        self,
+        leader: NodeReport,
+        reports: Mapping[str, NodeReport],
+        configuration: Configuration,
+        settings: Settings,
+    ) -> None:
+        self._leader = leader
+        self._reports = reports
+        self._followers = {follower.name: follower for follower in leader.peers}
+        self._due_index = _due_index(leader, reports)
+        self._silence_ms = settings.election_timeout[1] * 1500
+        """A follower that the leader has not heard for this long has lost contact with it."""
+        halves = (configuration.voters, configuration.outgoing_voters)
+        if leader.voters:  # the configuration of a lagging node may be outdated
+            halves = (leader.voters, leader.outgoing_voters)
+        self._halves = [set(half) for half in halves if half]
+        self._voters: set[str] = set().union(*self._halves)
+        self.excluded: dict[str, str] = {}
+        """The voters that do not count. Each reason is a phrase that follows the voter's name."""
+        for name in sorted(self._voters):
+            if reason := self._why_excluded(name):
+                self.excluded[name] = reason
+
+    @property
+    def failures_tolerated(self) -> int:
+        return max(0, self._surplus(without=None))
+
+    def needed(self) -> set[str]:
+        """Return the running voters that must not stop. These include a voter that does not count
+        only if there is no majority without such voters."""
+        running = [name for name in self._voters if name in self._reports or self._is_heard(name)]
+        return {name for name in running if self._surplus(without=name) < 0}
+
+    def _surplus(self, without: str | None) -> int:
+        """Return by how many the voters that count exceed a majority, in the weaker half of a joint
+        configuration."""
+        counted = self._voters - self.excluded.keys() - {without}
+        return min((len(half & counted) - quorum.size(half) for half in self._halves), default=0)
+
+    def _why_excluded(self, name: str) -> str | None:
+        report = self._reports.get(name)
+        follower = self._followers.get(name)
+        if follower is not None and follower.refused:
+            return "is refused by the leader"
+        if report is None:
+            return "does not respond"
+        if report.problem is not None:
+            return f"has a problem ({report.problem})"
+        if report.data_lost:
+            return DATA_LOST
+        if name == self._leader.name:
+            return self._why_behind(report.last_index)
+        return self._why_not_following(report)
+
+    def _why_not_following(self, report: NodeReport) -> str | None:
+        follower = self._followers.get(report.name)
+        if follower is None or not self._is_heard(report.name):
+            return "does not respond to the leader"
+        if not follower.match_index and report.leader != self._leader.name:
+            return "has not heard from the leader"
+        # A new leader does not know yet what its followers have saved.
+        return self._why_behind(max(follower.match_index, report.saved_commit_index))
+
+    def _why_behind(self, saved_index: int) -> str | None:
+        if saved_index + 1 < self._leader.first_index:
+            return "needs a snapshot to catch up"
+        if saved_index < self._due_index:
+            return "has not caught up with the log"
+        return None
+
+    def _is_heard(self, name: str) -> bool:
+        follower = self._followers.get(name)
+        if follower is None or follower.refused:
+            return False
+        return (follower.last_contact_ms or 0) <= self._silence_ms
+
+
+def _due_index(leader: NodeReport, reports: Mapping[str, NodeReport]) -> int:
+    """Return what was committed five seconds ago. A leader of 0.6.0 does not report that, so its
+    followers' histories decide. Without any history, all that is committed is due."""
+    if leader.due_index is not None:
+        return leader.due_index
+    indexes = [report.due_index for report in reports.values() if report.due_index is not None]
+    return min(leader.commit_index, max(indexes, default=leader.commit_index))
