@@ -85,7 +85,7 @@ def _ended(end: MemberEvent) -> Cause:
         unknown = "whether the host lost power, crashed or was reset, or raftd was killed earlier"
         return Cause("host-reset", (node,), text, f"on {node}: journalctl -b -1 -e", unknown)
     text = f"raftd on {node} was killed or crashed"
-    text += "; its host kept running" if end.reason == "killed" else ""
+    text += "; its host kept running" if end.reason == "killed" else ", or its host went down"
     unknown = "what killed it (a signal, the OOM killer, the watchdog), and whether it hung first"
     return Cause("killed", (node,), text, remedy, unknown)
 
@@ -125,7 +125,8 @@ def _disk(records: Records, end: MemberEvent) -> Cause:
     path = began.text if began else "its data directory"
     if end.reason == "disk-full":
         text = f"the disk of {node} was full ({path})"
-        return Cause(end.reason, (node,), text, f"on {node}: free space for {path} (df -h)")
+        remedy = f"on {node}: free space for {path} (df -h), but do not delete raftd's files"
+        return Cause(end.reason, (node,), text, remedy)
     remedy = f"on {node}: check the disk and what else uses it: iostat -x 1; journalctl -k"
     if end.reason != "disk-slow":
         return Cause("disk-failed", (node,), f"{node} could not write: {end.text}", remedy)

@@ -296,10 +296,14 @@ class Election:
                 turns.release(MOVE)
 
     def _describe_holder(self) -> str:
+        """Name the host that has the lock. The text stays until the queue advances, so it says
+        nothing about the set, which may be starting, stopped or failing on that host."""
+        if not self._place.is_behind_holder:
+            return "cannot confirm the lock"
         with suppress(CallFailed):
             if candidates := self._agent.queue.candidates():
-                return f"{candidates[0].node} runs {self._name}"
-        return f"another host runs {self._name}"
+                return f"{candidates[0].node} has the lock for {self._name}"
+        return f"waiting for the lock for {self._name}"
 
     def _evict(self) -> Event:
         self._agent.stop()

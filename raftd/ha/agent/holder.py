@@ -151,6 +151,7 @@ class HolderStates:
 
     def restart(self) -> Event:
         """Wait until the set has been steady for STEADY_S."""
+        self._host.report_status(f"{self._name} is restarting or stopping")
         while not (self._monitor() and self._host.now() >= self._unsteady_at + STEADY_S):
             self._pause()
         return Event.UP

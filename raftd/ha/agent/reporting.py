@@ -184,7 +184,8 @@ class Reporting:
             if ip:
                 warnings.append(
                     f"{ip} has left the set, and disappears at the next failover: restore it with"
-                    f" `raftctl units set --address`, or run `systemctl stop {quote(unit.name)}`"
+                    f" `raftctl units set --address`, or, if no client uses it any more, run"
+                    f" `systemctl stop {quote(unit.name)}`"
                 )
         warnings += runner.storage.warnings
         return report._replace(
@@ -234,7 +235,10 @@ class Reporting:
         remedy = f"systemctl reload {quote(agent_of(name))}"
         path = path_of(name)
         if not os.path.lexists(path) and file_settings == Settings():
-            return f"{path} was deleted: restore it, or switch to the defaults with `{remedy}`"
+            return (
+                f"{path} was deleted: restore it, or switch to the defaults, which have no health"
+                f" check and no fencing, with `{remedy}`"
+            )
         return f"{path} has changed, and is not in use until `{remedy}`"
 
     def _fence(self, state: State, blockers: StartBlockers) -> str:
@@ -257,6 +261,7 @@ class Reporting:
         if margins == Margins(ADDRESS_TTL_S) and margins.ttl_s < self._tenure.choice.wanted.ttl_s:
             return (
                 f"its set no longer has only addresses, but keeps their TTL of {ADDRESS_TTL_S:g} s"
-                f" until it moves: `raftctl units move {quote(self._queue.unit)} NODE`"
+                " until it moves, which interrupts the service:"
+                f" `raftctl units move {quote(self._queue.unit)} NODE`"
             )
         return ""

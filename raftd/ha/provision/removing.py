@@ -118,8 +118,9 @@ class Removal:
             successor = cluster.next(name)
             target = successor.node if successor else "NODE"
             refuse(
-                f"this host runs {name}, and still has standbys. To remove only this host, first"
-                f" run `raftctl units move {quote(name)} {target}`. To end the failover, {advice}"
+                f"this host has the lock for {name}, and still has standbys. To remove only this"
+                f" host, first run `raftctl units move {quote(name)} {target}`."
+                f" To end the failover, {advice}"
             )
         holder = cluster.units[name][0]
         if holder.status.is_running and not self._has_successor(cluster):

@@ -33,7 +33,7 @@ def enable(hosts: Hosts) -> None:
     for host in hosts.values():
         install(host)
         host.run("systemctl", "enable", "--now", ELECT)
-        status = "^(running|runs) here since|^node1 runs"  # earlier releases say "runs"
+        status = "^(running|runs) here since|^node1 (has|runs)"  # earlier releases say "runs"
         host.until(f"systemctl show {ELECT} -P StatusText | grep -E '{status}'")
 
 

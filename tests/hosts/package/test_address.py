@@ -140,7 +140,7 @@ def test_an_address_is_removed_when_its_lease_expires_although_no_agent_runs(
     first.write(f"/run/systemd/system/{agent}.service.d/a.conf", "[Service]\nRestart=no\n")
     for machine in (first, second):
         machine.run("systemctl", "enable", "--now", agent)
-        machine.until(f"systemctl show {agent} -P StatusText | grep -E '^running here|^node1 runs'")
+        machine.until(f"systemctl show {agent} -P StatusText | grep -E '^running here|^node1 has'")
     first.sh(f"kill -STOP $(systemctl show {agent} -P MainPID)")
     three_hosts.cut("node1")
     second.until(f"systemctl is-active {unit}")
@@ -150,7 +150,7 @@ def test_an_address_is_removed_when_its_lease_expires_although_no_agent_runs(
     three_hosts.heal("node1")
     first.until(f"systemctl is-failed {agent}")
     first.run("systemctl", "start", agent)
-    first.until(f"systemctl show {agent} -P StatusText | grep '^node2 runs'")
+    first.until(f"systemctl show {agent} -P StatusText | grep '^node2 has'")
     second.run("systemctl", "stop", agent)
     first.until(f"systemctl show {agent} -P StatusText | grep '^running here'")
     assert has(first, ip)

@@ -115,7 +115,7 @@ def test_a_service_that_is_enabled_again_is_reported_and_keeps_failing_over(thre
     third.sh(f"systemctl stop {ELECT}")
     three_hosts.power_off("node3")
     three_hosts.power_on("node3")
-    third.until(f"systemctl show {ELECT} -P StatusText | grep '^node1 runs'")
+    third.until(f"systemctl show {ELECT} -P StatusText | grep '^node1 has'")
     assert third.sh("cat /var/lib/app || true") == ""
     for host in (second, first):
         host.sh(f"systemctl restart {ELECT}")

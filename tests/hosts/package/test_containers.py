@@ -66,14 +66,14 @@ def partition(hosts, holder, unit):
     hosts[holder].sh(f"! {WORKS}")
     hosts.heal(holder)
     status = f"systemctl show raftd-elect@{unit} -P StatusText"
-    hosts[holder].until(f"{status} | grep '^{following} runs'")
+    hosts[holder].until(f"{status} | grep '^{following} has'")
     return following
 
 
 def reboot(host, unit):
     host.run("systemctl", "reboot", check=False)
     host.wait_for_reboot()
-    host.until(f"systemctl show raftd-elect@{unit} -P StatusText | grep '^node. runs'")
+    host.until(f"systemctl show raftd-elect@{unit} -P StatusText | grep '^node. has'")
     host.sh(f"docker ps; systemctl restart {unit}; ! {WORKS}")
 
 

@@ -48,11 +48,11 @@ def fail_over(hosts, holder, following):
     """The service ignores SIGTERM, so it runs for as long as its agent allows."""
     (third,) = set(hosts) - {holder, following}
     hosts[third].sh(f"systemctl restart {ELECT}")
-    hosts[third].until(f"systemctl show {ELECT} -P StatusText | grep '^{holder} runs'")
+    hosts[third].until(f"systemctl show {ELECT} -P StatusText | grep -E '^{holder} (has|runs)'")
     hosts.cut(holder)
     wait_for_holder(hosts, following)
     hosts.heal(holder)
-    hosts[holder].until(f"systemctl show {ELECT} -P StatusText | grep '^{following} runs'")
+    hosts[holder].until(f"systemctl show {ELECT} -P StatusText | grep -E '^{following} (has|runs)'")
 
 
 @pytest.mark.long
@@ -160,7 +160,7 @@ def upgrade_from_0_3(host, node):
         restarts = int(host.show(agent, "NRestarts"))
         host.sh(f"systemctl reload {agent}")
         host.until(f"test $(systemctl show {agent} -P NRestarts) -gt {restarts}")
-        host.until(f"systemctl show {agent} -P StatusText | grep -E '^running here|^node. runs'")
+        host.until(f"systemctl show {agent} -P StatusText | grep -E '^running here|^node. (has|runs)'")
 
 
 def what_must_not_change(hosts):

@@ -109,9 +109,9 @@ def test_a_standby_stops_a_unit_that_was_started_manually(host: Machine) -> None
     host.sh("cd /; raftctl lock raftd/units/app.service sleep infinity >/dev/null 2>&1 &")
     host.until("raftctl -o json locks | grep token")
     host.run("systemctl", "start", "app", ELECT)
-    host.until(f"systemctl show {ELECT} -P StatusText | grep '^node1 runs'")
+    host.until(f"systemctl show {ELECT} -P StatusText | grep '^node1 has'")
     host.until("test $(systemctl is-active app) = inactive")
-    assert "stopping app.service: node1 runs app.service" in host.journal("-u", ELECT)
+    assert "stopping app.service: node1 has the lock for app.service" in host.journal("-u", ELECT)
 
 
 def test_the_address_that_a_unit_needs_stops_with_it(host: Machine) -> None:

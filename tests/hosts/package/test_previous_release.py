@@ -63,7 +63,7 @@ def elect(hosts, address_ttl):
 def wait_for_agents(host):
     for agent in AGENTS:
         status = f"systemctl show {agent}.service -P StatusText"
-        host.until(f"{status} | grep -E '^running here|^node. runs'")
+        host.until(f"{status} | grep -E '^running here|^node. (has|runs)'")
 
 
 def invocations(hosts, units):
@@ -183,7 +183,7 @@ def check_state(host, unit):
 
 def reload(host, agent):
     """Reload an agent, and return the eligibility that it has passed to its successor."""
-    started = f"journalctl -u {agent} | tac | sed '/re-executing/q' | grep -E 'running here| runs'"
+    started = f"journalctl -u {agent} | tac | sed '/re-executing/q' | grep -E 'running here| has'"
     count = f"$(journalctl -u {agent} | grep -c re-executing)"
     before = host.sh(f"echo {count}")
     host.run("systemctl", "reload", agent)

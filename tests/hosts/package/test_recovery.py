@@ -41,7 +41,7 @@ def test_a_crash_loop_moves_the_service_and_one_command_resets_the_host(three_ho
     for each in agents:
         each.run("systemctl", "reload", ELECT)
         each.until(
-            "journalctl -t raftd-elect | grep -A1 reloading: | grep -E 'runs app|running here'"
+            "journalctl -t raftd-elect | grep -A1 reloading: | grep -E 'lock for app|running here'"
         )
     assert [each.show(ELECT, "MainPID") for each in agents] == pids
     assert second.show("app", "InvocationID") == run

@@ -136,5 +136,5 @@ def test_maintenance_mode_outlasts_a_stopped_node_and_a_power_cut(three_hosts):
     second.sh("raftctl units resume --force app")
     heir = moves_from("node1", second)
     first.power_on()
-    first.until(f"systemctl show {ELECT} -P StatusText | grep '^{heir} runs'")
+    first.until(f"systemctl show {ELECT} -P StatusText | grep '^{heir} has'")
     assert turns(three_hosts) == ["node1", "node1", heir]

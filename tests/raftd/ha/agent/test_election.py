@@ -204,7 +204,7 @@ def test_a_manually_started_unit_is_stopped_if_another_host_has_the_lock(
     world["node2"].start()
     world.run(2)
     assert world.running() == ["node1"]
-    assert "stopping app.service: node1 runs app.service" in world["node2"].said
+    assert "stopping app.service: node1 has the lock for app.service" in world["node2"].said
 
 
 def test_a_manually_started_unit_on_a_partitioned_host_is_stopped(world: World) -> None:
