@@ -98,6 +98,16 @@ def duration(milliseconds: int) -> str:
     return f"{seconds} s"
 
 
+def duration_rounded_up(milliseconds: int) -> str:
+    """Format an upper bound like `duration`, which would round it down."""
+    step_ms = 100 if milliseconds < 10_000 else 1000
+    for length, _, smaller_length, _ in _DURATIONS:
+        if milliseconds >= length * 1000:
+            step_ms = max(step_ms, smaller_length * 1000)
+    missing_ms = -milliseconds % step_ms
+    return duration(milliseconds + missing_ms)
+
+
 def _scaled(number: re.Match[str], factor: int) -> int:
     """Multiply the matched number by `factor` with integers: in floats, 1.1 * 3600 is not 3960."""
     fraction = number[2] or ""

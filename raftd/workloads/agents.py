@@ -113,6 +113,13 @@ class Report(NamedTuple):
     """The version of raftd that the agent runs. Empty for 0.5.0 and earlier."""
     mounts: tuple[str, ...] = ()
     """The set's mounts, including those that do not start with it. Empty for 0.6.0 and earlier."""
+    start_age_ms: int = 0
+    """How long before this report the set came into service on this host. The three ages are only
+    in the first report after a start or stop. Otherwise, and for 0.6.0 and earlier, they are 0."""
+    last_up_age_ms: int = 0
+    """How long before this report the set was last seen in service, if it has stopped since."""
+    stop_age_ms: int = 0
+    """How long before this report the set was first seen out of service."""
 
     @property
     def control_of(self) -> dict[str, str]:

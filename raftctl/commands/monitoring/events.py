@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 import click
 
+from raftctl.diagnosis.contact import Contact
 from raftctl.diagnosis.explain import leaders, moves, outages, records
 from raftctl.output import table
 from raftctl.output.command_session import CommandSession
@@ -37,6 +38,8 @@ class _Line(NamedTuple):
 
     def is_after(self, time_ms: float) -> bool:
         """Return whether the event ended at or after `time_ms`. Only outages have a duration."""
+        if self.outage and self.outage["end_ms"] is None:
+            return True
         return self.time_ms + (self.outage["duration_ms"] if self.outage else 0) >= time_ms
 
 
@@ -62,7 +65,7 @@ def events(session: CommandSession, since: str | None) -> None:
     gaps = [f"the events of {node} are missing: it {why}" for node, why in recorded.missing.items()]
     lines = list(_of_nodes(recorded))
     try:
-        lines.extend(_of_units(session, recorded))
+        lines.extend(_of_units(session))
     except Failure as failure:
         gaps.append(f"the moves and outages of services are missing: {failure}")
     lines = [line for line in lines if line.is_after(first_ms)]
@@ -81,19 +84,25 @@ def events(session: CommandSession, since: str | None) -> None:
         click.echo(f"raftctl: {clean(gap)}", err=True)
 
 
-def _of_units(session: CommandSession, found: records.Records) -> Iterator[_Line]:
+def _of_units(session: CommandSession) -> Iterator[_Line]:
     known = moves.moves(session)
+    elected = survey.elected(session)
+    units = sorted(elected.union(move.unit for move in known))
+    if not units:
+        return
+    by_unit = {unit: outages.outages(session, unit, is_elected=unit in elected) for unit in units}
     unclear = {move.unit for move in known if move.reason == UNRECORDED}
     changes = {unit: moves.lock_changes(session, unit) for unit in unclear}
     for move in known:
-        text = f"{move.unit} {move.way}: {moves.cause_of(move, changes.get(move.unit, ()))}"
+        cause = moves.cause_of(move, changes.get(move.unit, ()), by_unit[move.unit])
+        text = f"{move.unit} {move.way}: {cause}"
         yield _Line(move.time_ms, "unit", move.node, text, unit=move.unit)
-    elected = survey.elected(session)
-    now_ms = time.time_ns() // 1_000_000
-    for unit in sorted(elected.union(move.unit for move in known)):
-        for each in outages.outages(session, unit, found, is_elected=unit in elected):
-            text, outage = f"{unit} was down {each.in_words(now_ms)}", each.as_json(now_ms)
-            yield _Line(each.start_ms, "outage", each.previous, text, unit=unit, outage=outage)
+    now_ms = outages.current_time_ms(Contact(session))
+    for unit in units:
+        for outage in by_unit[unit]:
+            text = f"{unit} was down {outage.in_words(now_ms)}"
+            fields = outage.as_json(now_ms)
+            yield _Line(outage.start_ms, "outage", outage.previous, text, unit=unit, outage=fields)
 
 
 def _of_nodes(found: records.Records) -> Iterator[_Line]:

@@ -7,6 +7,7 @@ from typing import Any
 import click
 
 from raftctl.diagnosis.explain import leaders, records
+from raftctl.diagnosis.explain.causes import MAY_BLOCK_WRITES
 from raftctl.diagnosis.explain.services import explain_unit
 from raftctl.output import table
 from raftctl.output.command_session import CommandSession
@@ -89,6 +90,8 @@ def _term_facts(found: dict[str, Any]) -> Facts:
         leader = f"{found['leader']} in term {found['term']}, elected {when}"
     if (outage_ms := found["no_writes_ms"]) is not None:
         outage = f"for about {f'{outage_ms} ms' if outage_ms < 1000 else duration(outage_ms)}"
+        if found["code"] in MAY_BLOCK_WRITES:
+            outage += f" during the election, and perhaps earlier under {found['previous']}"
     elif found["leader"] and found["previous"]:
         outage = "for an unknown time: too few nodes recorded both the start and the end"
     before = found["previous"] and f"{found['previous']} in term {found['previous_term']}"
@@ -117,8 +120,8 @@ def _unit_facts(explanation: dict[str, Any]) -> Facts:
     down = None
     if explanation["outage"]:
         down = f"for {explanation['outage']['length']}"
-    elif explanation["down_ms"] is not None:
-        down = f"for at least {duration(explanation['down_ms'])}"
+    elif explanation["previous"]:
+        down = "for an unknown time"
 
     hosts = [f"{host['node']}: {_state(host)}" for host in explanation["hosts"]]
     omitted = len(explanation["outages"]) - _OUTAGES

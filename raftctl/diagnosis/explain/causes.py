@@ -40,6 +40,8 @@ _DEGRADED = {
     "no-progress": "{node} stepped down, because {text}",
     "slow": "{node} transferred leadership, because {text}",
 }
+MAY_BLOCK_WRITES = {*_DEGRADED, "disk-slow", "disk-full", "disk-failed", "handed-over"}
+"""The causes with which a leader may have sent heartbeats for some time without serving writes."""
 
 
 def cause_of(records: Records, leader: str, term: int) -> Cause:

@@ -1,7 +1,7 @@
 """Reconstructs the leader changes from the members' events, oldest first.
 
 Events are joined by term, and each duration comes from one node's monotonic clock. A wrong clock
-therefore affects only the displayed times.
+therefore affects the displayed times, and can make a duration unknown, but never changes it.
 """
 
 from __future__ import annotations
@@ -12,6 +12,9 @@ from typing import NamedTuple
 from raftctl.diagnosis.explain.causes import Cause, cause_of
 from raftctl.diagnosis.explain.records import MemberEvent, Records, message
 from raftd.ha.base.formats import duration, moment
+
+_PROMPT_MS = 5000
+"""A node that learns of a leader later than this after the election was out of contact."""
 
 
 class LeaderChange(NamedTuple):
@@ -64,17 +67,28 @@ def _change(
     if term > last + 1 and records.missing:
         gap = f"whether there was a leader between terms {last} and {term}"
         cause = cause._replace(unknown="; ".join(filter(None, (cause.unknown, gap))))
-    # A node that was offline has measured its own absence, so use the shortest measurement.
-    # A measurement from a single follower is not reliable.
-    measured = {each.node: each.duration_ms for each in records.find(term, "committed")}
-    is_known = (
-        len(measured) > 1
-        or leader in measured
-        or (cause.code == "no-quorum" and previous in measured)
-    )
-    no_writes_ms = min(measured.values()) if is_known else None
+    no_writes_ms = _no_writes_ms(records, first, previous, last)
     evidence = tuple(_evidence(records, last))
     return LeaderChange(term, leader, first.time_ms, previous, last, cause, no_writes_ms, evidence)
+
+
+def _no_writes_ms(records: Records, elected: MemberEvent, previous: str, last: int) -> int | None:
+    """Return the time between the leader of the term `last` and the first commit of its successor.
+
+    A node that was out of contact has measured its own absence, and a node that has restarted has
+    measured nothing. Return None unless the measurements cover both the start and the end."""
+    measured = {event.node: event.duration_ms for event in records.find(elected.term, "committed")}
+    saw_start = {previous}
+    for event in records.find(last, "leader-lost"):
+        if event.reason == "transfer":
+            saw_start.add(event.node)
+    saw_end = set()
+    for event in records.find(elected.term, "leader"):
+        if abs(event.time_ms - elected.time_ms) <= _PROMPT_MS:
+            saw_end.add(event.node)
+    has_start = len(measured) > 1 or not saw_start.isdisjoint(measured)
+    has_end = not saw_end.isdisjoint(measured)
+    return min(measured.values()) if has_start and has_end else None
 
 
 def _without_successor(records: Records, leader: str, term: int) -> MemberEvent | None:

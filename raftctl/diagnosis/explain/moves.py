@@ -5,10 +5,11 @@ All reads are stale, so they work without a quorum.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
+from raftctl.diagnosis.explain.outage import LEASE_EXPIRED, Outage
 from raftd.ha.cluster import encoding
 from raftd.ha.cluster.keys import history_pages
 from raftd.ha.cluster.session import Session
@@ -20,9 +21,11 @@ if TYPE_CHECKING:
     from raftd.ha.cluster.responses import Event
 
 _ALL = 1 << 62
-SILENT = "it stopped responding, and its lease expired"
+SILENT = f"it {LEASE_EXPIRED}"
 SEARCHED = 1000
 """The maximum number of changes to a unit's lock or reports that are searched."""
+_RECORDED_MS = 5000
+"""An agent may record a start this long after it has published that the set runs."""
 
 
 class Move(NamedTuple):
@@ -80,11 +83,23 @@ def lock_changes(session: Session, unit: str) -> list[Event]:
     return list(islice(history(session, f"{UNITS}{unit}/", prefix=True), SEARCHED))
 
 
-def cause_of(move: Move, changes: Iterable[Event]) -> str:
+def outage_of(move: Move, outages: Sequence[Outage]) -> Outage | None:
+    """Return the outage that the move began or ended, if the history still has it."""
+    for outage in reversed(outages):
+        if outage.start_ms <= move.time_ms:
+            is_over = outage.end_ms is not None and outage.end_ms + _RECORDED_MS < move.time_ms
+            return None if is_over else outage
+    return None
+
+
+def cause_of(move: Move, changes: Iterable[Event], outages: Sequence[Outage]) -> str:
     """Return the recorded reason for a move, or else what its `lock_changes` show."""
-    is_silent = move.reason == services.UNRECORDED and has_expired(
-        changes, move.previous or "", move.since, move.revision
-    )
+    if move.reason != services.UNRECORDED:
+        return move.reason
+    outage = outage_of(move, outages)
+    if outage is not None and outage.code is None:
+        return move.reason  # The lease was revoked, or the set had stopped before it expired.
+    is_silent = has_expired(changes, move.previous or "", move.since, move.revision)
     return SILENT if is_silent else move.reason
 
 

@@ -1,29 +1,30 @@
 """Finds outages: the intervals in which an elected unit ran on no host, or failed its check.
 
 They are derived from the history of the agents' keys: the status in the queue, the report, and the
-reason for a stop. Times are those of log entries, so they come from one clock. All reads are stale,
-so they work without a quorum.
+reason for a stop. Times are those of log entries. All reads are stale, so they work without a
+quorum.
+
+A change in the history proves only that the set had stopped by then. Neither the time of a write
+nor the expiry of a lease limits how much earlier it stopped, because either can be delayed
+indefinitely. An upper bound therefore needs an observation by the holder's agent (runs.py).
 """
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import groupby, islice
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-from raftctl.diagnosis.explain import leaders
+from raftctl.diagnosis.contact import Contact
+from raftctl.diagnosis.explain import runs
 from raftctl.diagnosis.explain.moves import history, is_expiry, lease_of, text
-from raftctl.diagnosis.explain.records import Records
+from raftctl.diagnosis.explain.outage import CHECK, SILENT, Outage
 from raftd.ha.agent.holder import STEADY_S
-from raftd.ha.base.failure import Failure
-from raftd.ha.base.formats import duration, moment
-from raftd.ha.base.margins import CLOCK_FACTOR
 from raftd.ha.cluster.session import Session
-from raftd.ha.local import settings
-from raftd.ha.local.files import Files
 from raftd.quantities import duration_s
-from raftd.workloads import agents, services
+from raftd.workloads import agents, clocks, services
 from raftd.workloads.keys import AGENTS, SERVICES, UNITS
 from raftd.workloads.status import Status
 
@@ -32,59 +33,18 @@ if TYPE_CHECKING:
 
 SEARCHED = 20_000
 """The maximum number of changes that are searched in a unit's queue, and again in its reports."""
-_LATE_MS = 2000
-"""A lease may expire this much later than its TTL."""
-_GRACE_MS = 10_000
-"""The start or stop of a node extends a direct lease by this time."""
-
-# The causes of outages that began before anything was recorded.
-CHECK, SILENT = "check", "silent"
 
 
-class Outage(NamedTuple):
-    """An interval from when the set stopped on `previous` until it resumed on `node`.
-
-    `end_ms` and `node` are None while the outage is ongoing."""
-
-    previous: str
-    start_ms: int
-    earliest_ms: int | None
-    """This equals `start_ms` if the agent recorded the stop or its last passing probe. Otherwise
-    the outage began at some time between the two. None if that time has no known bound."""
-    end_ms: int | None = None
-    node: str | None = None
-    code: str | None = None
-    """CHECK if the health check failed, or SILENT if `previous` stopped responding."""
-
-    def as_json(self, now_ms: int) -> dict[str, Any]:
-        return self._asdict() | {"duration_ms": self._until(now_ms) - self.start_ms}
-
-    def in_words(self, now_ms: int) -> str:
-        end = "(ongoing)" if self.end_ms is None else f"until {moment(self.end_ms)}"
-        when = f"from {moment(self.start_ms)} {end}, for {self.length(now_ms)}"
-        is_exact = self.earliest_ms == self.start_ms
-        if self.code == SILENT:
-            return f"{when}: {self.previous} stopped responding, and its lease expired"
-        if self.code == CHECK:
-            start = "counted from the last passing probe" if is_exact else "it began earlier"
-            return f"{when}: the check failed on {self.previous} ({start})"
-        if is_exact:
-            return when
-        return f"{when}: it began earlier, but {self.previous} could not record when"
-
-    def length(self, now_ms: int) -> str:
-        """Describe the duration as one value, a range or a lower bound."""
-        least = duration(self._until(now_ms) - self.start_ms)
-        if self.earliest_ms is None:
-            return f"at least {least}"
-        most = duration(self._until(now_ms) - self.earliest_ms)
-        return least if least == most else f"{least} to {most}"
-
-    def _until(self, now_ms: int) -> int:
-        return max(self.start_ms, now_ms) if self.end_ms is None else self.end_ms
+def current_time_ms(contact: Contact) -> int | None:
+    """Return the cluster's time, or None if the local node's history may be outdated."""
+    status = contact.status
+    if not status["writable"] or contact.is_partitioned(status["node"]):
+        return None
+    ahead_ms = [member.get("clock_ms") for member in status["members"]]
+    return clocks.agreed_ms(time.time_ns() // 1_000_000, ahead_ms)
 
 
-def outages(session: Session, unit: str, records: Records, *, is_elected: bool) -> list[Outage]:
+def outages(session: Session, unit: str, *, is_elected: bool) -> list[Outage]:
     """Return the unit's outages, the oldest first. A unit that no longer `is_elected` has no
     ongoing outage. Raises Failure."""
     events: list[Event] = []
@@ -96,8 +56,27 @@ def outages(session: Session, unit: str, records: Records, *, is_elected: bool) 
         events += found
     events = [each for each in events if each["revision"] >= complete_from]
     events.sort(key=lambda each: each["revision"])
-    replayed = _replay(events, _ttl_ms(unit), records)
-    return [each for each in replayed if is_elected or each.end_ms is not None]
+    corrected = runs.corrected(_replay(events), _reported_runs(events))
+    return [outage for outage in corrected if is_elected or outage.end_ms is not None]
+
+
+def _reported_runs(events: Iterable[Event]) -> Iterator[runs.Run]:
+    restored_ms = 0
+    for event in events:
+        if _is_restore(event):
+            restored_ms = event["time_ms"]
+        if not text(event["key"]).startswith(AGENTS):
+            continue
+        report = agents.decode(text(event.get("value")))
+        run = runs.run_in(report, event["node"], event["time_ms"])
+        # Other hosts may have run the set in the part of the history that a restore has discarded.
+        if run.stopped_ms is None or run.stopped_ms > restored_ms:
+            yield run
+
+
+def _is_restore(event: Event) -> bool:
+    """Return whether a restore or recovery has deleted the key."""
+    return event.get("value") is None and not event["node"]
 
 
 class _Agent(NamedTuple):
@@ -130,62 +109,85 @@ class _Agent(NamedTuple):
         return is_up and not is_changing and not self.fails_check
 
 
-def _replay(events: Iterable[Event], ttl_ms: int, records: Records) -> Iterator[Outage]:
-    """Yield the outages that the changes of a unit's keys show. The last one may be ongoing.
+def _replay(events: Iterable[Event]) -> list[Outage]:
+    """Return the outages that the changes of a unit's keys show. The last one may be ongoing."""
+    replay = _Replay()
+    for _, changes in groupby(events, key=lambda event: event["revision"]):
+        replay.apply(list(changes))
+    if replay.ongoing is None:
+        return replay.ended
+    return [*replay.ended, replay.ongoing]
 
-    The changes of one revision are applied together, because they happened atomically."""
-    known: dict[str, _Agent] = {}  # the agents by their leases
-    holder = ""  # the lease of the last agent that served
-    node = ""  # the node of that agent
-    since_ms = 0  # when the set last came into service
-    current: Outage | None = None
-    is_unobserved = False  # the set is in maintenance mode, and its agent has gone
-    for _, group in groupby(events, key=lambda event: event["revision"]):
-        changes = list(group)
-        before = dict(known)
+
+class _Replay:
+    """The state of a set at one revision of its history."""
+
+    def __init__(self) -> None:
+        self.ended: list[Outage] = []
+        self.ongoing: Outage | None = None
+        self._agents: dict[str, _Agent] = {}
+        """The agents by their leases."""
+        self._holder = ""
+        """The lease of the last agent that served."""
+        self._node = ""
+        """The node of that agent."""
+        self._since_ms = 0
+        """When the set last came into service."""
+        self._is_unobserved = False
+        """The set is in maintenance mode, and its agent has gone."""
+
+    def apply(self, changes: list[Event]) -> None:
+        """Apply the changes of one revision together, because they happened atomically."""
+        before = dict(self._agents)
         for change in changes:
-            _apply(change, known)
+            _apply(change, self._agents)
         time_ms = changes[0]["time_ms"]
-        serving = [lease for lease, agent in known.items() if agent.serves]
+        serving = [lease for lease, agent in self._agents.items() if agent.serves]
         if serving:
-            holder = serving[0]
-            node = known[holder].node
-            if current is not None:
-                if holder in before and _was_steady(before[holder], known[holder]):
-                    time_ms -= int(STEADY_S * 1000)
-                since_ms = max(time_ms, current.start_ms)
-                yield current._replace(end_ms=since_ms, node=node)
-            since_ms = since_ms or time_ms
-            current = None
-            is_unobserved = False
-        elif holder and current is None:
-            if _is_unobserved(known):
-                is_unobserved = True
-            elif is_unobserved or holder in known:
-                earliest_ms = None if is_unobserved else time_ms
-                current = Outage(node, time_ms, earliest_ms)
-            else:
-                current = _ended_with_lease(before[holder], changes[0], ttl_ms, records)
-        current = _refine_start(current, known.get(holder), since_ms)
-    if current is not None:
-        yield current
+            self._resume(serving[0], before, time_ms)
+        elif self._holder and _is_restore(changes[0]):
+            self._restore(before, time_ms)
+        elif self._holder and self.ongoing is None:
+            self._stop(before, changes[0])
+        if self.ongoing is not None:
+            dated = _with_check(self.ongoing, self._agents.get(self._holder))
+            self.ongoing = _not_before(dated, self._since_ms)
+
+    def _resume(self, holder: str, before: dict[str, _Agent], time_ms: int) -> None:
+        self._holder = holder
+        self._node = self._agents[holder].node
+        if self.ongoing is not None:
+            if holder in before and _was_steady(before[holder], self._agents[holder]):
+                time_ms -= int(STEADY_S * 1000)
+            self._since_ms = max(time_ms, self.ongoing.latest_ms)
+            self.ended.append(self.ongoing._replace(end_ms=self._since_ms, node=self._node))
+        self._since_ms = self._since_ms or time_ms
+        self.ongoing = None
+        self._is_unobserved = False
+
+    def _restore(self, before: dict[str, _Agent], time_ms: int) -> None:
+        """Count from the restore, because the history since the backup is lost."""
+        self._holder = ""
+        self.ongoing = Outage(self._node, time_ms, time_ms)
+        if any(agent.status.is_held for agent in before.values()):
+            self.ongoing = None  # A set in maintenance mode keeps running.
+
+    def _stop(self, before: dict[str, _Agent], change: Event) -> None:
+        if _is_unobserved(self._agents):
+            self._is_unobserved = True
+        elif self._is_unobserved or self._holder in self._agents:
+            self.ongoing = Outage(self._node, change["time_ms"], change["time_ms"])
+        else:
+            self.ongoing = _ended_with_lease(before[self._holder], change)
 
 
-def _refine_start(outage: Outage | None, holder: _Agent | None, since_ms: int) -> Outage | None:
-    """Date an ongoing outage by the holder's failing check, but not before `since_ms`."""
-    if outage is None:
-        return None
-    return _not_before(_with_check(outage, holder), since_ms)
-
-
-def _ended_with_lease(holder: _Agent, deletion: Event, ttl_ms: int, records: Records) -> Outage:
+def _ended_with_lease(holder: _Agent, deletion: Event) -> Outage:
     """Return the outage of a holder whose keys showed a running set until their deletion."""
-    outage = Outage(holder.node, deletion["time_ms"], None)
-    if holder.is_isolated:
-        return outage  # it kept renewing its lease, so the TTL is no bound
-    if is_expiry(deletion, holder.node):
-        outage = outage._replace(code=SILENT)
-    outage = _bounded(outage, holder.ttl_ms or ttl_ms, records)
+    outage = Outage(holder.node, deletion["time_ms"], deletion["time_ms"])
+    if holder.is_isolated or not is_expiry(deletion, holder.node):
+        return outage
+    # No majority has heard from the holder for at least one TTL, but its clients may have.
+    outage = outage._replace(code=SILENT, start_ms=outage.latest_ms - holder.ttl_ms)
     return _not_before(outage, holder.written_ms)
 
 
@@ -229,6 +231,7 @@ def _with_check(outage: Outage, holder: _Agent | None) -> Outage:
 
 def _not_before(outage: Outage, time_ms: int) -> Outage:
     """Limit an estimated start to a time at which the set is known to have been in service."""
+    time_ms = min(time_ms, outage.latest_ms)
     earliest_ms = None if outage.earliest_ms is None else max(outage.earliest_ms, time_ms)
     return outage._replace(start_ms=max(outage.start_ms, time_ms), earliest_ms=earliest_ms)
 
@@ -242,42 +245,3 @@ def _is_unobserved(known: dict[str, _Agent]) -> bool:
     """Return whether the set is in maintenance mode without an agent to report on it."""
     statuses = {each.status for each in known.values()}
     return Status.HELD_SILENT in statuses and Status.HELD_STOPPED not in statuses
-
-
-def _bounded(outage: Outage, ttl_ms: int, records: Records) -> Outage:
-    """Estimate the start of an outage whose first sign is the end of the holder's lease.
-
-    The holder stopped at most one TTL and one grace period earlier. Only a leader can expire a
-    lease, so any time without a leader is added. No set outlasts its lease without a majority.
-    A holder whose lease is known to have expired had been silent for about one TTL, or longer."""
-    end_ms, is_silent = outage.start_ms, outage.code == SILENT
-    start_ms = end_ms - ttl_ms if is_silent else end_ms
-    earliest_ms = end_ms - round(ttl_ms * CLOCK_FACTOR) - _LATE_MS
-    restarts = [each.time_ms for each in records if each.kind in {"started", "stopping"}]
-
-    def grace_ms(from_ms: int) -> int:
-        return _GRACE_MS * any(from_ms - _GRACE_MS <= each <= end_ms for each in restarts)
-
-    earliest_ms -= round(grace_ms(earliest_ms) * CLOCK_FACTOR)
-    for each in reversed(leaders.changes(records)):
-        if each.leader and each.previous and earliest_ms <= each.time_ms <= end_ms:
-            if each.no_writes_ms is None:
-                return outage._replace(start_ms=start_ms)
-            lost_ms = each.time_ms - each.no_writes_ms
-            lease_ms = ttl_ms + grace_ms(lost_ms - ttl_ms)
-            earliest_ms = min(earliest_ms, lost_ms - round(lease_ms * CLOCK_FACTOR) - _LATE_MS)
-            if each.cause.code == "no-quorum" or outage.previous in each.cause.nodes:
-                start_ms = min(start_ms, lost_ms + lease_ms)
-            is_gone = each.cause.code in {"silent", "host-reset"}
-            if is_silent and is_gone and each.previous == outage.previous:
-                start_ms = min(start_ms, lost_ms)
-    return outage._replace(start_ms=start_ms, earliest_ms=earliest_ms)
-
-
-def _ttl_ms(unit: str) -> int:
-    """Return the TTL that the unit's set has on this host, for agents that report no TTL."""
-    try:
-        chosen = settings.load(unit)
-    except Failure:
-        chosen = settings.Settings()
-    return int(chosen.margins_for([each.name for each in Files(unit).members()]).ttl_s * 1000)

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import shlex
-import time
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from raftctl.diagnosis.contact import Contact
 from raftctl.diagnosis.explain import leaders, moves, outages, records
 from raftctl.diagnosis.explain.failures import failures
+from raftctl.diagnosis.explain.outage import Outage
 from raftctl.diagnosis.explain.resets import Reset, resets
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -24,10 +24,8 @@ from raftd.workloads.services import UNRECORDED, Candidate
 _NEAR_MS = 300_000
 _MAX_NEAR = 5
 _RESET = "the watchdog reset the host, because a fenced set had not stopped in time"
-_WHY_SILENT = "whether {} lost power, crashed, froze or was partitioned"
+_WHY_SILENT = "whether {} lost power, crashed, froze or was partitioned, or the other voters failed"
 _UNCLEAR = "no probe had passed, and its agent did not report whether one had failed"
-_RECORDED_MS = 5000
-"""An agent may record a start this long after it has published that the set runs."""
 
 
 class _Diagnosis(NamedTuple):
@@ -52,22 +50,21 @@ def explain_unit(session: Session, unit: str) -> dict[str, Any]:
     move = all_moves[-1] if all_moves else None
     runs_on = hosts[0].node if hosts and hosts[0].status.is_running else None
 
-    diagnosis = _diagnose(session, unit, move, hosts, recorded)
+    contact = Contact(session)
+    all_outages = outages.outages(session, unit, is_elected=unit in survey.elected(session))
+    diagnosis = _diagnose(session, unit, move, hosts, recorded, all_outages=all_outages)
     unknown = diagnosis.unknown
     if move is None and runs_on:
         unknown = f"why it runs on {runs_on}: agents of raftd 0.1 do not record moves"
-    if doubt := _doubt(Contact(session), runs_on):
+    if doubt := _doubt(contact, runs_on):
         unknown = f"{doubt}; {unknown}" if unknown else doubt
     remedy = None
     if diagnosis.suspects:
         journal = f"journalctl -u {shlex.quote(unit)} -u 'raftd-elect@*'"
         remedy = f"on {', '.join(sorted(diagnosis.suspects))}: {journal}"
 
-    all_outages = _outages(session, unit, recorded)
-    outage_of_move = None
-    if move is not None:
-        matching = [outage for outage in all_outages if _includes(outage, move)]
-        outage_of_move = matching[-1] if matching else None
+    now_ms = outages.current_time_ms(contact)
+    outage_of_move = moves.outage_of(move, all_outages) if move else None
     return {
         "unit": unit,
         "runs_on": runs_on,
@@ -77,8 +74,8 @@ def explain_unit(session: Session, unit: str) -> dict[str, Any]:
         "time_ms": move and move.time_ms,
         "cause": diagnosis.cause,
         "down_ms": move and move.down_ms,
-        "outage": outage_of_move,
-        "outages": all_outages,
+        "outage": outage_of_move and _described(outage_of_move, now_ms),
+        "outages": [_described(outage, now_ms) for outage in all_outages],
         "evidence": diagnosis.evidence,
         "unknown": unknown,
         "remedy": remedy,
@@ -92,6 +89,8 @@ def _diagnose(
     move: moves.Move | None,
     hosts: list[Candidate],
     recorded: records.Records,
+    *,
+    all_outages: list[Outage],
 ) -> _Diagnosis:
     """Collect what the records show about the unit's last move, if it has one. Raises Failure."""
     since = move.since if move else 0
@@ -108,7 +107,7 @@ def _diagnose(
         return _Diagnosis(None, evidence, suspects, None)
 
     was_reset = any(_has_caused(reset, move) for reset in host_resets)
-    cause = _RESET if was_reset else moves.cause_of(move, changes)
+    cause = _RESET if was_reset else moves.cause_of(move, changes, all_outages)
     holder = hosts[0].node if hosts else None
     unknown = None
     if move.node and move.node != holder:
@@ -144,17 +143,9 @@ def _hosts(session: Session, unit: str, hosts: list[Candidate]) -> Iterator[dict
         yield {"node": each.node, "state": each.state, "check": report.check or None}
 
 
-def _includes(outage: dict[str, Any], move: moves.Move) -> bool:
-    is_over = outage["end_ms"] is not None and outage["end_ms"] + _RECORDED_MS < move.time_ms
-    return outage["start_ms"] <= move.time_ms and not is_over
-
-
-def _outages(session: Session, unit: str, found: records.Records) -> list[dict[str, Any]]:
-    is_elected, now_ms = unit in survey.elected(session), time.time_ns() // 1_000_000
-    return [
-        each.as_json(now_ms) | {"text": each.in_words(now_ms), "length": each.length(now_ms)}
-        for each in outages.outages(session, unit, found, is_elected=is_elected)
-    ]
+def _described(outage: Outage, now_ms: int | None) -> dict[str, Any]:
+    words = {"text": outage.in_words(now_ms), "length": outage.length(now_ms)}
+    return outage.as_json(now_ms) | words
 
 
 def _has_caused(reset: Reset, move: moves.Move) -> bool:

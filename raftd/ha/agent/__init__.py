@@ -26,7 +26,8 @@ I/O. The other modules fall into these groups:
   `lease_choice` chooses the TTL, and `reporting` publishes the agent's report. The agents of one
   host share the results of their polling through `shared_queries`. `node_search` finds the node,
   and `call_log` logs failed calls. `inspection` adds local data and unreachable addresses to the
-  report. `former_locks` releases the locks of units that have left the set.
+  report, and `uptime` adds when the set was in service. `former_locks` releases the locks of units
+  that have left the set.
 * **Placement.** `maintenance_mode` keeps a set on its host, and `failback` brings it back.
   `flapping` slows down the moves that a health check causes. `remote_hold` outlasts a restore.
   `isolation` gives up a failing set although the local node cannot write.

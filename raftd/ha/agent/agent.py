@@ -131,6 +131,21 @@ class Agent:
         old = self.state
         self.state = after(old, event)
         self.host.debug(f"{old.name} -> {self.state.name} on {event.name}: {reason or event.value}")
+        if self.state in {State.STOPPING, State.EVICTING}:
+            self.saw_down()
+
+    @property
+    def _active_check(self) -> Check | None:
+        """The health check, if it runs in the current state."""
+        return self.standby_check if self.state in {State.HELD, State.WAITING} else self._check
+
+    def saw_up(self, time: float) -> None:
+        """Note for the next report that all units were up at `time`."""
+        self._reporting.uptime.saw_up(time, self._active_check)
+
+    def saw_down(self) -> None:
+        """Note for the next report that the set is out of service."""
+        self._reporting.uptime.saw_down(self._active_check)
 
     def set_eligibility(self, eligibility: Eligibility) -> None:
         self.eligibility = eligibility
@@ -158,8 +173,7 @@ class Agent:
             check_series=self.history.last.series,
             missed_grace=self.history.last.missed_grace and has_failed_check,
         )
-        check = self.standby_check if self.state in {State.HELD, State.WAITING} else self._check
-        self._reporting.publish(self.state, self.runner, self.blockers, check, known)
+        self._reporting.publish(self.state, self.runner, self.blockers, self._active_check, known)
         # In these states, the node has granted a lease, and has therefore accepted the settings.
         if self.state in {State.WAITING, State.RUNNING, State.HELD}:
             persist = partial(valid_settings.persist, self.name, self.files)

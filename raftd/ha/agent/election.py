@@ -299,7 +299,7 @@ class Election:
         """Name the host that has the lock. The text stays until the queue advances, so it says
         nothing about the set, which may be starting, stopped or failing on that host."""
         if not self._place.is_behind_holder:
-            return "cannot confirm the lock"
+            return "the lock is not confirmed"
         with suppress(CallFailed):
             if candidates := self._agent.queue.candidates():
                 return f"{candidates[0].node} has the lock for {self._name}"
@@ -328,7 +328,12 @@ class Election:
                 tenure.release()
                 return Event.LOST
             agent.refresh(agent.wait)
+            polled_at = self._host.now()
             agent.watch(agent.wait)
+            if agent.runner.is_up:
+                agent.saw_up(polled_at)
+            else:
+                agent.saw_down()
             agent.poll_commands()
             agent.publish_status(Status.HELD if agent.runner.is_up else Status.HELD_STOPPED)
             agent.report()

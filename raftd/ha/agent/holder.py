@@ -126,6 +126,7 @@ class HolderStates:
         while not (self._monitor() and self._was_up):
             self._pause()
         self._up_since = self._host.now()
+        agent.saw_up(self._up_since)
         self._has_external_cause = False
         agent.set_eligibility(agent.eligibility._replace(is_broken=False))
         self._blockers.clear()
@@ -154,12 +155,14 @@ class HolderStates:
         self._host.report_status(f"{self._name} is restarting or stopping")
         while not (self._monitor() and self._host.now() >= self._unsteady_at + STEADY_S):
             self._pause()
+        self._agent.saw_up(self._unsteady_at)
         return Event.UP
 
     def _monitor(self) -> bool:
         """Poll the units and the health check, and queue the notification of a start. Return
         whether the units are steady and the check has passed. Raises Interrupt after a failure."""
         runner = self._runner
+        polled_at = self._host.now()
         has_changed = self._agent.watch(self._tick, force=bool(self._health.pending_failure))
         units = [unit.name for unit in runner.members if not runner.is_job(unit)]
         self._crashes.poll(units, runner.invocations)
@@ -176,6 +179,9 @@ class HolderStates:
         is_serving = is_check_satisfied and not runner.is_changing
         if has_changed or not is_serving:
             self._unsteady_at = self._host.now()
+            self._agent.saw_down()
+        elif self._agent.state is State.RUNNING:
+            self._agent.saw_up(polled_at)
         return is_serving
 
     def _notify_start(self) -> None:

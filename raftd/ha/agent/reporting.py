@@ -16,6 +16,7 @@ from raftd.ha.agent.queue import Queue
 from raftd.ha.agent.start_blockers import NO_WATCHDOG_DAEMON, StartBlockers
 from raftd.ha.agent.states import State
 from raftd.ha.agent.tenure import Tenure
+from raftd.ha.agent.uptime import Uptime
 from raftd.ha.base.background import PeriodicTask
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.margins import ADDRESS_TTL_S, Margins
@@ -72,6 +73,7 @@ class Reporting:
         """Why the settings file differs from the settings in use, or an empty string."""
         self._review = PeriodicTask(host.etc, REVIEW_S, _Review())
         self._inspection = Inspection(queue, host)
+        self.uptime = Uptime(host, tenure)
         self._reviewed_units: list[str] | None = None
         """The set's units when `_in_effect` and `_check_warning` were last determined."""
         self._in_effect: tuple[str, ...] = ()
@@ -131,17 +133,21 @@ class Reporting:
         report = self._with_review(report, runner)
         if check is not None:
             report = self._with_check(report, check)
+            if check.failure:
+                self.uptime.saw_down(check)
         if place.lease != self._published_lease or report != self._published:
             self._write(report, place.lease)
 
     def _write(self, report: Report, lease: int) -> None:
         key = keys.report_of(self._queue.unit, lease)
+        value = agents.encode(self.uptime.add_to(report))
         try:
-            self._queue.write(Put(key, agents.encode(report), lease=lease))
+            self._queue.write(Put(key, value, lease=lease))
         except CallFailed:
             self._published = None
             self._retry_at = self._host.now() + POLL_S
             return
+        self.uptime.mark_reported()
         self._published = report
         self._published_lease = lease
         # The cluster has been told about the watchdog's reset, so its record is no longer needed.

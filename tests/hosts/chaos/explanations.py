@@ -26,7 +26,7 @@ REPORT_S = 3.0
 CLIENT_S = 2 * ASK_S + TIMEOUT_S
 """The client's gap includes a pause at each end, and a question that times out."""
 CLOCK_MARGIN = 0.12
-"""A lease outlasts its TTL by this fraction, which only the upper bound of an outage includes."""
+"""A lease outlasts its TTL by this fraction, which the duration of an outage does not include."""
 TICK_S = 2.5
 """The timer calls the client this often."""
 
@@ -76,8 +76,9 @@ def mismatches(shape: Shape, truth: Truth, found: dict[str, Any]) -> Iterator[st
         yield "the move lacks its outage"
         return
     start, shown_s = outage["start_ms"] / 1000, outage["duration_ms"] / 1000
-    range_s = start - (outage["earliest_ms"] or outage["start_ms"]) / 1000
-    late_s = REPORT_S + min(range_s, CLOCK_MARGIN * shown_s)
+    late_s = REPORT_S
+    if outage["earliest_ms"] is None:
+        late_s += CLOCK_MARGIN * shown_s
     if not truth.injected[0] - REPORT_S <= start <= truth.injected[1] + late_s:
         yield f"the outage starts {start - truth.injected[0]:+.1f} s from the fault"
     begin, end = truth.gap

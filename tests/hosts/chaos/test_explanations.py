@@ -7,7 +7,7 @@ from tests.hosts.chaos.shapes import SHAPES
 
 TRUTH = Truth(POWER_CUT, "node1", "node2", injected=(100, 100.5), gap=(99.7, 118))
 HOSTS = {"previous": "node1", "node": "node2"}
-OUTAGE = HOSTS | {"earliest_ms": 97_200, "start_ms": 101_000, "duration_ms": 16_000}
+OUTAGE = HOSTS | {"earliest_ms": None, "start_ms": 101_000, "duration_ms": 16_000}
 RIGHT = HOSTS | {"cause": "it stopped responding, and its lease expired", "outage": OUTAGE}
 
 

@@ -160,7 +160,9 @@ def upgrade_from_0_3(host, node):
         restarts = int(host.show(agent, "NRestarts"))
         host.sh(f"systemctl reload {agent}")
         host.until(f"test $(systemctl show {agent} -P NRestarts) -gt {restarts}")
-        host.until(f"systemctl show {agent} -P StatusText | grep -E '^running here|^node. (has|runs)'")
+        host.until(
+            f"systemctl show {agent} -P StatusText | grep -E '^running here|^node. (has|runs)'"
+        )
 
 
 def what_must_not_change(hosts):

@@ -183,7 +183,8 @@ def check_state(host, unit):
 
 def reload(host, agent):
     """Reload an agent, and return the eligibility that it has passed to its successor."""
-    started = f"journalctl -u {agent} | tac | sed '/re-executing/q' | grep -E 'running here| has'"
+    status = "running here|has the lock| runs"
+    started = f"journalctl -u {agent} | tac | sed '/re-executing/q' | grep -E '{status}'"
     count = f"$(journalctl -u {agent} | grep -c re-executing)"
     before = host.sh(f"echo {count}")
     host.run("systemctl", "reload", agent)

@@ -20,7 +20,12 @@ def test_the_move_of_a_failed_service_is_explained_with_its_cause(daemon, raftct
     stop, start = (encode(Move(node, "a", reason)) for node in ("", "b"))
     serve(daemon, FIRST, (KEY, "a", stop), (f"{LOCK}/3", "c", "is broken: no"), (KEY, "b", start))
     text = raftctl("explain", "web").text
-    for part in ("moved from a to b", "on a: has failed \\x1b", "2.0 s", "on c: is broken: no"):
+    for part in (
+        "moved from a to b",
+        "on a: has failed \\x1b",
+        "unknown time",
+        "on c: is broken: no",
+    ):
         assert part in text
     assert "Not known" not in text
     listed = raftctl("events", "-o", "json")
@@ -68,19 +73,42 @@ def test_a_failed_check_counts_from_the_last_passing_probe(
     ]
     serve(daemon, *failover(reason, *changes))
     text = " ".join(raftctl("explain", "web").text.split())
-    length = "12 s" if is_reported else f"at least {3 if is_service else 5}.0 s"
+    length = f"at least {3 if is_service else 5}.0 s"
+    if is_reported:
+        length = f"{4 if is_service else 5}.0 s to 12 s"
     assert f"Down for {length}" in text
     assert f"for {length}: the check failed on a" in text
 
 
 @pytest.mark.parametrize(("deleter", "is_silent"), [("b", True), ("a", False), ("", False)])
 def test_only_an_expired_lease_shows_that_a_host_was_silent(daemon, raftctl, deleter, is_silent):
-    serve(daemon, *failover(UNRECORDED, place(7, deleter, None)))
+    settings = report(7, "a", in_effect=("ttl = 15s",))
+    serve(daemon, settings, *failover(UNRECORDED, place(7, deleter, None)))
     found = json.loads(raftctl("explain", "web", "-o", "json").text)
     assert ("stopped responding" in found["cause"]) == is_silent
     assert found["cause"] in raftctl("events", "-o", "json").text
     assert ("a stopped responding" in found["outage"]["text"]) == is_silent
     assert found["outage"]["duration_ms"] == 2000 + 15_000 * is_silent
+    assert found["outage"]["earliest_ms"] is None
+    assert found["outage"]["length"].endswith("at least 2.0 s")
+
+
+@pytest.mark.parametrize(("state", "lengths"), [("waits", ["at least 2.0 s"]), (Status.HELD, [])])
+def test_the_time_between_a_backup_and_its_restore_is_no_outage(daemon, raftctl, state, lengths):
+    serve(daemon, *failover(UNRECORDED, place(7, "a", state), place(7, "", None)))
+    explanation = json.loads(raftctl("explain", "web", "-o", "json").text)
+    assert [outage["length"] for outage in explanation["outages"]] == lengths
+
+
+@pytest.mark.parametrize(
+    ("ages", "length"),
+    [({"last_up_age_ms": 11_000, "stop_age_ms": 10_000}, "12 s to 13 s"), ({}, "at least 2.0 s")],
+    ids=["complete", "trimmed, or from an earlier release"],
+)
+def test_only_an_observation_gives_an_upper_bound(daemon, raftctl, ages, length):
+    serve(daemon, *failover("has failed", report(7, "a", phase=agents.STOPPING, **ages)))
+    explanation = json.loads(raftctl("explain", "web", "-o", "json").text)
+    assert explanation["outage"]["length"] == length
 
 
 @pytest.mark.parametrize(

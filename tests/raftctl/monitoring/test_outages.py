@@ -10,13 +10,11 @@ from functools import partial
 import pytest
 
 from raftctl.diagnosis.explain import failures, moves, outages
-from raftctl.diagnosis.explain.causes import Cause
-from raftctl.diagnosis.explain.leaders import LeaderChange
-from raftctl.diagnosis.explain.records import Records
+from raftctl.diagnosis.explain.outage import Outage
 from raftd.errors import CallFailed
+from raftd.ha.agent.holder import STEADY_S
 from raftd.ha.base.margins import Margins
 from raftd.ha.cluster.encoding import wire
-from raftd.workloads.keys import UNITS
 from tests.raftctl.monitoring.unit_history import FIRST, LOCK, serve
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_nodes import ADMIN
@@ -33,14 +31,16 @@ SLOW_STOP_S = 3
 class Truth:
     """Records when the unit is active on no connected host, by the clock of the log entries."""
 
-    def __init__(self, world):
+    def __init__(self, world, *, serves_when_cut=False):
         self.gaps = []
+        self._serves_when_cut = serves_when_cut
         self._world, check = world, world.check
         self._clock = world.nodes.cluster["node3"].node.core.wall_clock
         world.check = lambda: (check(), self._look())
 
     def _look(self):
-        machines, cut = self._world.machines.values(), self._world.nodes._cut
+        machines = self._world.machines.values()
+        cut = () if self._serves_when_cut else self._world.nodes._cut
         is_up = any(each.state == "active" and each.name not in cut for each in machines)
         is_open = bool(self.gaps) and self.gaps[-1][1] is None
         if is_up and is_open:
@@ -64,7 +64,7 @@ def shown(world, monkeypatch):
 
     for module in (failures, moves, outages):
         monkeypatch.setattr(module, "history", history)
-    return outages.outages(None, UNIT, Records([]), is_elected=True)
+    return outages.outages(None, UNIT, is_elected=True)
 
 
 def faults(world, chance):
@@ -127,7 +127,7 @@ def test_the_outages_are_those_that_happened(three, monkeypatch, seed):
     found = shown(world, monkeypatch)
     assert len(found) == len(truth.gaps) > 3
     for outage, (start, end) in zip(found, truth.gaps, strict=True):
-        assert outage.earliest_ms / 1000 - SLOW_STOP_S - SLACK_S <= start
+        assert (outage.earliest_ms or 0) / 1000 - SLACK_S <= start
         assert start <= outage.start_ms / 1000 + SLACK_S
         assert (end and pytest.approx(end, abs=SLACK_S)) == (outage.end_ms and outage.end_ms / 1000)
 
@@ -157,7 +157,7 @@ def test_an_outage_begins_with_its_fault_and_no_standby_is_blamed(three, monkeyp
         outage = shown(world, monkeypatch)[-1]
         assert (outage.previous, [outage.node]) == ("node1", world.running())
         assert outage.code == (outages.SILENT if is_silent else outages.CHECK)
-        assert outage.earliest_ms / 1000 <= began + 0.1
+        assert (outage.earliest_ms is None) == is_silent
         assert outage.start_ms / 1000 == pytest.approx(began, abs=SLACK_S)
         assert moves.has_expired(moves.lock_changes(None, UNIT), "node1", 0) == is_silent
         failed, unclear = failures.failures(None, UNIT, 0)
@@ -166,6 +166,10 @@ def test_an_outage_begins_with_its_fault_and_no_standby_is_blamed(three, monkeyp
         holder.heal()
         holder.elect()
         world.run(15)
+        if fault != "power_off":
+            later = shown(world, monkeypatch)[-1]
+            assert later.code == outage.code
+            assert began - 4 <= later.earliest_ms / 1000 <= began + 0.1
 
 
 def test_both_commands_show_an_outage_on_one_host_and_an_ongoing_one(daemon, raftctl):
@@ -173,59 +177,106 @@ def test_both_commands_show_an_outage_on_one_host_and_an_ongoing_one(daemon, raf
     serve(daemon, FIRST, *((f"{LOCK}/1", "a", each) for each in states))
     listed = [json.loads(line) for line in raftctl("events", "-o", "json").text.splitlines()]
     past, ongoing = (each["outage"] for each in listed if each["kind"] == "outage")
-    times = {"earliest_ms": 3000, "start_ms": 3000, "end_ms": 5000, "duration_ms": 2000}
-    assert past == {"previous": "a", "node": "a", "code": None, **times}
+    times = {"latest_ms": 3000, "start_ms": 3000, "end_ms": 5000, "duration_ms": 2000}
+    assert past == {"previous": "a", "node": "a", "code": None, "earliest_ms": None, **times}
     assert (ongoing["start_ms"], ongoing["end_ms"]) == (6000, None)
     recent = raftctl("events", "--since", "1h", columns=200).text
     assert "web.service was down from 1970-01-01T00:00:06Z (ongoing), for" in recent
     assert len(recent.splitlines()) == 1
     explained = raftctl("explain", "web", columns=200).text
-    assert "from 1970-01-01T00:00:03Z until 1970-01-01T00:00:05Z, for 2.0 s" in explained
+    assert "from 1970-01-01T00:00:03Z until 1970-01-01T00:00:05Z, for at least 2.0 s" in explained
     assert "(ongoing)" in explained
 
 
-def unrecorded_stop(monkeypatch, unit="web.service", elections=(), events=()):
-    """Describe an outage on node a, whose lease expires at 9,000 s. It is over one second later."""
-
-    def history(_session, key, *, prefix):
-        changes = [(1, "1", "runs"), (9_000_000, "1", None), (9_001_000, "2", "runs")]
-        for time_ms, lease, value in reversed(changes) if key.startswith(UNITS) else ():
-            common = {"revision": time_ms, "time_ms": time_ms, "node": "a"}
-            yield common | {
-                "key": wire(f"{key}{lease}".encode()),
-                "value": value and wire(value.encode()),
-            }
-
-    monkeypatch.setattr(outages, "history", history)
-    monkeypatch.setattr(outages.leaders, "changes", lambda _: elections)
-    records = Records([{"node": "b", "events": events}])
-    (found,) = outages.outages(None, unit, records, is_elected=True)
-    return found.in_words(0)
+def test_an_outage_is_not_called_ongoing_by_a_node_without_a_quorum(daemon, raftctl):
+    serve(daemon, FIRST, (f"{LOCK}/1", "a", "runs"), (f"{LOCK}/1", "a", "waits"))
+    daemon.answers["GetStatus"]["status"]["writable"] = False
+    text = raftctl("events", "--since", "1h", columns=200).text
+    assert "(this node may have missed the end), for an unknown time" in text
 
 
 @pytest.mark.parametrize(
-    ("cause", "no_writes_ms", "words"),
-    [
-        ("no-quorum", 0, "for 1.0 s to 20 s"),
-        ("no-quorum", 3_600_000, "for 59 min 47 s to 1 h"),
-        ("no-quorum", None, "for at least 1.0 s"),
-        ("disk-slow", 3_600_000, "for 1.0 s to 1 h"),  # the voters may have renewed the lease
-    ],
+    ("end_ms", "length"),
+    [(1210, "1.2 s to 1.3 s"), (12_000, "12 s"), (86_400_001, "1 d to 1 d 1 h")],
 )
-def test_an_unrecorded_stop_includes_the_time_without_a_leader(
-    monkeypatch, cause, no_writes_ms, words
-):
-    election = LeaderChange(2, "b", 8_999_000, "c", 1, Cause(cause, ("c",), ""), no_writes_ms)
-    assert words in unrecorded_stop(monkeypatch, elections=[election])
+def test_an_upper_bound_is_rounded_up(end_ms, length):
+    assert Outage("a", 0, 0, 0, end_ms).length(None) == length
 
 
-@pytest.mark.parametrize(
-    ("start_ms", "words"), [(8_980_000, "for 1.0 s to 5.7 s"), (8_988_000, "for 1.0 s to 16 s")]
-)
-def test_an_unrecorded_stop_of_an_address_includes_a_grace_period(monkeypatch, start_ms, words):
-    events = [{"kind": "started", "time_ms": start_ms, "term": 1}]
-    unit = "raftd-address@192.0.2.10-24.service"
-    assert words in unrecorded_stop(monkeypatch, unit, events=events)
+DELAYS = ("site", "quorum", "disks", "partition", "frozen agent", "node stop", "node crash")
+
+
+def delay_records(world, how, seconds):
+    """Begin a fault that keeps the holder from noticing or recording what happens to its set."""
+    holder = world[world.running()[0]]
+    if how == "site":
+        for machine in world.machines.values():
+            machine.power_off()
+            world.nodes.restart(machine.name, seconds, is_planned=False)
+    elif how == "quorum":
+        for name in sorted(set(world.machines) - {holder.name}):
+            world.nodes.restart(name, seconds, is_planned=False)
+    elif how == "disks":
+        world.nodes.freeze_disks(are_frozen=True)
+    elif how == "partition":
+        holder.cut()
+    elif how == "frozen agent":
+        holder.watchdog_at = float("inf")  # systemd is frozen too
+        holder.process.frozen_until = world.now + seconds
+        holder.end("signal")
+    else:
+        world.nodes.restart(holder.name, seconds, is_planned=how == "node stop")
+
+
+@pytest.mark.parametrize("seed", seeds(4))
+def test_all_bounds_hold_if_stops_and_starts_are_recorded_late(three, monkeypatch, seed):
+    chance = random.Random(seed)
+    world = three()
+    truth = Truth(world, serves_when_cut=True)
+    for how in chance.sample(DELAYS, len(DELAYS)):
+        holder = world[world.running()[0]]
+        holder.start_s = chance.uniform(1.5, 4)
+        seconds = chance.choice((6, 12, 40))
+        service_fault = chance.choice(("none", "crash", "restart"))
+        if service_fault == "restart":
+            holder.end("success")
+            holder.start()
+            world.run(1.2)
+        delay_records(world, how, seconds)
+        if service_fault == "crash":
+            holder.end("signal")
+        world.run(seconds)
+        world.nodes.freeze_disks(are_frozen=False)
+        for machine in world.machines.values():
+            machine.heal()
+            machine.elect()
+        world.run(60)
+
+    listed = shown(world, monkeypatch)
+    assert any(outage.earliest_ms for outage in listed)
+    for outage in listed:
+        latest = outage.latest_ms / 1000
+        end = outage.end_ms / 1000
+        gaps = [gap for gap in truth.gaps if gap[0] <= end and gap[1] >= latest]
+        down_s = sum(gap[1] - gap[0] for gap in gaps)
+        brief_runs_s = STEADY_S * (len(gaps) - 1)
+        assert end - latest <= down_s + brief_runs_s + SLACK_S, (outage, gaps)
+        if outage.earliest_ms is not None:
+            assert end - outage.earliest_ms / 1000 >= down_s - SLACK_S, (outage, gaps)
+
+
+@pytest.mark.long
+def test_a_revoked_lease_is_not_shown_as_an_expiry(three, monkeypatch):
+    world = three()
+    world.most = 2  # a revocation does not wait for the holder
+    world.run(30)
+    world.lease("revoke", world.queue()[0].lease)
+    world.run(10)
+    (outage,) = shown(world, monkeypatch)
+    assert outage.code is None
+    assert outage.end_ms - outage.start_ms < 2000
+    move = moves.moves(None, UNIT)[-1]
+    assert moves.cause_of(move, moves.lock_changes(None, UNIT), [outage]) != moves.SILENT
 
 
 @pytest.mark.long
@@ -238,5 +289,6 @@ def test_a_handover_is_not_shown_as_an_expiry(three, monkeypatch):
     world["node1"].end("signal")
     world.run(20)
     (outage,) = shown(world, monkeypatch)
-    assert (outage.node, outage.code, outage.earliest_ms) == ("node2", None, None)
+    assert (outage.node, outage.code) == ("node2", None)
+    assert (outage.earliest_ms or 0) / 1000 <= truth.gaps[0][0]
     assert truth.gaps[0][0] <= outage.start_ms / 1000 <= truth.gaps[0][1]

@@ -52,6 +52,20 @@ async def test_crashed_followers_are_not_reported_as_a_partition(tmp_path, autoj
         assert change.no_writes_ms >= 20_000
 
 
+async def test_a_partitioned_leader_does_not_report_its_own_absence(tmp_path, autojump_clock):
+    async with running(tmp_path) as cluster:
+        old = await cluster.leader()
+        followers = await cluster.followers()
+        cluster.network.isolate(old.name, cluster.names)
+        for host in followers:
+            await cluster.crash(host.name)
+            await cluster.start(host.name)
+        await trio.sleep(20)
+        cluster.network.heal()
+        change = await last_change(old)
+        assert (change.previous, change.no_writes_ms) == (old.name, None)
+
+
 async def test_a_pause_is_not_reported_as_a_partition(tmp_path, autojump_clock):
     async with running(tmp_path) as cluster:
         old = await cluster.leader()
