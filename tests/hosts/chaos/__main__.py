@@ -27,7 +27,7 @@ from operator import methodcaller
 from pathlib import Path
 
 from tests.compatibility.upgrade import history
-from tests.hosts.chaos import memory, shapes
+from tests.hosts.chaos import bounds, memory, shapes
 from tests.hosts.chaos.actions import ACTIONS, troubles
 from tests.hosts.chaos.explanations import FAULTS, check_explanation
 from tests.hosts.chaos.failover import check_healing
@@ -46,7 +46,8 @@ from tests.hosts.package.machine import Failed
 JOURNALS = Path("build/chaos")
 EARLIER_HOST = "node3"
 ONE_WAY_ROUNDS = 10
-"""A one-way partition is checked after the first round, and then at this interval."""
+"""A one-way partition is checked after the first round, and then at this interval. The faults of
+bounds.py follow one round later."""
 
 
 def parse() -> argparse.Namespace:
@@ -122,10 +123,14 @@ def run(lab: Lab, options: argparse.Namespace) -> str:
             lab.note(f"round {number}: {', '.join(names)} ({', '.join(holders)})")
             play(lab, random.Random(f"{options.seed} {number}"), names)
             count += len(names)
+            checked_bounds = bounds.check_bounds(lab)
             if (minutes := (time.monotonic() - start) / 60) >= options.minutes:
                 break
             if number % ONE_WAY_ROUNDS == 1:
                 check_one_way_partition(lab, random.Random(f"one-way {options.seed} {number}"))
+            if number % ONE_WAY_ROUNDS == 2:
+                bounds.cut_power_of_site(lab)
+                bounds.stop_unrecorded(lab)
             if number % 2:
                 fault = FAULTS[(options.seed + number // 2) % len(FAULTS)]
                 check_explanation(lab, random.Random(f"explain {options.seed} {number}"), fault)
@@ -134,7 +139,8 @@ def run(lab: Lab, options: argparse.Namespace) -> str:
         f" {lab.longest_recovery_s:.0f} s; the status was checked {lab.outages_reported} times"
         f" during outages; {lab.resets} resets by the watchdog; {lab.takeovers} takeovers by the"
         f" NEXT host; {lab.healings} takeovers by a broken standby; {lab.explained} explanations;"
-        f" {lab.one_way_partitions} checks of a one-way partition"
+        f" {lab.one_way_partitions} checks of a one-way partition; {checked_bounds} upper bounds"
+        f" of outages hold within {bounds.TOLERANCE_S:g} s"
     )
 
 

@@ -7,6 +7,7 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 from tests.hosts.chaos.shapes import TICK_PORT, Shape
 from tests.hosts.package.hosts import ADDRESSES, CLIENT, Hosts
@@ -15,6 +16,13 @@ TIMEOUT_S = 1.0
 
 Parts = dict[str, set[str]]
 """For each host that has anything of a set: its processes, addresses, mount or socket."""
+
+
+class Absence(NamedTuple):
+    """The first and the last of a series of looks that found a set on no host."""
+
+    begin: float
+    end: float
 
 
 class Observer:
@@ -29,15 +37,29 @@ class Observer:
         self.gaps: dict[str, list[tuple[float, float]]] = {each.name: [] for each in shapes}
         """The times of the answers before and after each series of unanswered questions."""
         self._unanswered: set[str] = set()
+        self.absences: dict[str, list[Absence]] = {shape.name: [] for shape in shapes}
+        """The completed periods in which no host had a part of the set, since its first answer."""
+        self._absent: dict[str, Absence] = {}
 
     def look(self) -> None:
         """Two hosts are listed for a set only if they had their parts at the same moment."""
+        began = time.monotonic()
         seen = {node: self._parts_on(node) for node in self._hosts}
         for shape in self._shapes:
             parts = {node: seen[node][shape.name] for node in seen if seen[node][shape.name]}
             if len(parts) > 1:  # perhaps it has moved between two looks
                 parts = {node: parts[node] & self._parts_on(node)[shape.name] for node in parts}
             self.parts[shape.name] = {node: found for node, found in parts.items() if found}
+            self._note_absence(shape.name, began)
+
+    def _note_absence(self, name: str, look_began: float) -> None:
+        absence = self._absent.pop(name, None)
+        if self.parts[name]:
+            if absence is not None:
+                self.absences[name].append(absence)
+        elif self.answered[name]:
+            begin = absence.begin if absence else time.monotonic()
+            self._absent[name] = Absence(begin, look_began)
 
     def _parts_on(self, node: str) -> dict[str, set[str]]:
         host = self._hosts[node]

@@ -20,6 +20,7 @@
    and the outage that the client saw (explanations.py).
 10. No finding about the setup appears without a matching fault (false_alarms.py).
 11. A holder that cannot be called gives up exactly the sets that should move (one_way.py).
+12. No upper bound in `raftctl events` is below the time for which the set ran nowhere (bounds.py).
 
 For 2 and 3, a service that is frozen, or that a trouble may block, counts only if it has a check.
 """
