@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping
 import msgspec
 
 from raftd.node.admin.reports import ChangeReport, QuorumReport
+from raftd.node.admin.spares import SILENT
 from raftd.raft import changes, membership, quorum
 from raftd.raft.changes import (
     AddMember,
@@ -71,8 +72,8 @@ def assess(state: View, now: float, change: Change) -> ChangeReport:
 def with_spares(report: ChangeReport, change: Change, excluded: Mapping[str, str]) -> ChangeReport:
     """Correct a report of `assess` for the voters that are not spares (`Spares.excluded`).
 
-    This refuses only a change that takes away a voter that counts. A lagging voter can therefore
-    always be removed or replaced."""
+    Lag prevents only a change that takes away a voter that counts, so a lagging voter can itself
+    be removed or replaced."""
     before = _without(report.before, excluded)
     after = _without(report.after, excluded)
     corrected = msgspec.structs.replace(report, before=before, after=after)
@@ -85,19 +86,25 @@ def with_spares(report: ChangeReport, change: Change, excluded: Mapping[str, str
     corrected = msgspec.structs.replace(corrected, warnings=warnings)
     remaining = len(after.caught_up or ())
     loses_a_voter = remaining < len(before.caught_up or ())
-    if report.refused is None and loses_a_voter and remaining < after.quorum:
+    if len(after.answering) < after.quorum:
+        refused = _no_quorum_left(change, after)
+    elif loses_a_voter and remaining < after.quorum:
         refused = (
             f"the cluster would lose its quorum: {after.quorum} of {len(after.voters)} voters are"
             f" needed, but {' and '.join(reasons)}"
         )
-        return msgspec.structs.replace(corrected, refused=refused, forcible=True)
-    return corrected
+    else:
+        return corrected
+    return msgspec.structs.replace(corrected, refused=refused, forcible=True)
 
 
 def _without(side: QuorumReport, excluded: Mapping[str, str]) -> QuorumReport:
-    caught_up = tuple(name for name in side.answering if name not in excluded)
+    answering = tuple(name for name in side.answering if excluded.get(name) != SILENT)
+    caught_up = tuple(name for name in answering if name not in excluded)
     may_fail = max(0, len(caught_up) - side.quorum)
-    return msgspec.structs.replace(side, caught_up=caught_up, may_fail=may_fail)
+    return msgspec.structs.replace(
+        side, answering=answering, caught_up=caught_up, may_fail=may_fail
+    )
 
 
 def responding(state: View, now: float) -> list[str]:

@@ -21,6 +21,7 @@ from raftd.raft import quorum
 from raftd.raft.configuration import Configuration
 from raftd.raft.state import Settings
 
+SILENT = "does not respond"
 DATA_LOST = "has lost its data files"
 
 
@@ -73,7 +74,7 @@ class Spares:
         if follower is not None and follower.refused:
             return "is refused by the leader"
         if report is None:
-            return "does not respond"
+            return SILENT
         if report.problem is not None:
             return f"has a problem ({report.problem})"
         if report.data_lost:
