@@ -58,7 +58,8 @@ class Steps:
             raise Postponed("this host is already rebooting")
         # An overdue turn is reported even by a host that does not need to reboot.
         if theirs is not None and is_overdue(theirs, self._now_ms(status)):
-            message = f"{turns.describe(theirs, status)}; {turns.FREE_IT}"
+            check = "first check that the next host would not fail in the same way"
+            message = f"{turns.describe(theirs, status)}; {turns.FREE_IT}, but {check}"
             raise Failure(message, ExitCode.REFUSED)
         if (reason := why_not()) is not None:
             if ours is not None:  # the step that took it was interrupted

@@ -79,7 +79,7 @@ class Advice:
             time.sleep(1)
 
         with ThreadPoolExecutor() as pool:
-            shell = ("env", "HOME=/root", "sh", "-c", script)
+            shell = ("sh", "-c", f"export HOME=$(mktemp -d); {script}")  # without earlier backups
             running = pool.submit(cluster.hosts[node].run, *shell, check=False)
             while not running.done():
                 check()
