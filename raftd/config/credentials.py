@@ -150,7 +150,8 @@ def read_pem(path: Path, *kinds: str, remedy: str = _COPY) -> str:
         return pem.extract(path.read_bytes(), *kinds)
     except PermissionError as error:
         raise CredentialsError(
-            f"{path}: permission denied; run: chown {node_user()} {path}"
+            f"{path}: permission denied; the user {node_user()} must be able to read it: check the"
+            f" owners and modes with `namei -l {path}`"
         ) from error
     except OSError as error:
         raise CredentialsError(f"{path}: cannot be read ({error.strerror}); {remedy}") from error
