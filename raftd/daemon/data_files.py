@@ -26,6 +26,10 @@ _AUTHORITY = "port-authority"
 _FILES = ("lock", "node-id", "peers", "standing", "keys", "hard-state")
 _DIRECTORIES = ("", "wal", "snapshots", "state", "sessions")
 _RUNBOOK = 'follow "Data files were deleted" in troubleshooting/runbooks.md in raftd\'s manual'
+_NEW_CA = (
+    "After a restart without the file, etcd clients reject this node until they get the new CA"
+    " bundle from `raftctl clients ca`"
+)
 
 
 def facts(
@@ -56,16 +60,20 @@ def facts(
     elif denied is not None:
         yield _denied(disk.path, denied)
     elif (file := state.lost_file()) is not None:
-        cause = f"{file} was deleted or replaced. The log is intact, so a restart rebuilds the file"
+        cause = (
+            f"{file} was deleted or replaced. The log is intact, so a restart rebuilds the file."
+            " First fix any finding about this node's next start, and check with `raftctl status`"
+            " that the other voters form a quorum. Otherwise, writes stop until the node is back"
+        )
         yield Fact("data-deleted", cause, f"systemctl restart raftd@{name}")
     elif has_authority and authority.exists():
         for why in losses.of_document(
             authority, lambda: document.read(REAL_FILES, authority, _AUTHORITY, dict)
         ):
-            advice = "Delete it, restart the node, and give the clients `raftctl clients ca` again"
+            advice = f"Restore it from a copy, or delete it and run `raftctl restart`. {_NEW_CA}"
             yield next_start.fails(f"{why}. {advice}", f"rm {quote(str(authority))}")
     elif has_authority and is_serving:
-        why = f"{authority} is missing, so etcd clients will need a new CA bundle afterwards"
+        why = f"{authority} is missing. Restore it if you have a copy. {_NEW_CA}"
         yield next_start.unknown(why, "raftctl restart")
 
 

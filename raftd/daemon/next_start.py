@@ -78,7 +78,7 @@ class NextStart:
         new = config.data_dir
         old = running.data_dir
         if new != old and not (new.exists() and old.exists() and new.samefile(old)):
-            advice = "undo the change, or stop the node and move the data"
+            advice = "undo the change, or stop the node when it is safe to stop and move the data"
             raise ConfigError([f"{config.source}: data_dir: the data is in {old}; {advice}"])
         if (config.socket, config.socket_group) != (running.socket, running.socket_group):
             socket_file.check(config.socket, config.socket_group)
