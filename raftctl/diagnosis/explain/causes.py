@@ -29,7 +29,7 @@ _PLANNED = {
     "transfer": "transferred leadership on request (raftctl leader transfer)",
     "stopped": "was stopped or restarted cleanly",
     "drained": "was drained (raftctl drain, or raftctl reboot)",
-    "priority": "transferred leadership to a member with a higher priority",
+    "priority": "transferred leadership to a member with a higher effective priority",
     "removed": "was removed from the voters",
     "new-address": "transferred leadership because its address was changed",
 }

@@ -56,7 +56,7 @@ timeouts. raftd.node.peers.contacts sends at least one per timeout."""
 
 Reason = Literal["priority", "stuck", "unreachable"]
 _REASONS: dict[Reason, str] = {
-    "priority": "{other} has a higher priority than {own}",
+    "priority": "{other} has a higher effective priority than {own}",
     "stuck": "{own} cannot apply its entries, but {other} can",
     "unreachable": "a majority responds to {own} but cannot connect to it",
 }
@@ -202,6 +202,8 @@ class Leadership:
             ranked = [each for each in ranked if each[2] in quick]
             if not ranked:
                 self._pause_longer()
+        if reason == "priority" and self._core.health.rank > own_rank:
+            return  # This node was undrained, or has recovered, during the measurement.
         if ranked and self._may_transfer:
             await self._transfer_to(max(ranked)[2], reason or "priority")
 

@@ -8,6 +8,7 @@ import trio
 
 from raftctl.diagnosis.explain.leaders import changes
 from raftctl.diagnosis.explain.records import Records
+from raftd.node.admin import speeds
 from raftd.node.events.event import MAX_EVENTS, RecordedEvent
 from raftd.node.events.file import FILE_BYTES, SLOT_BYTES, EventFile
 from raftd.node.events.recorder import MAX_REPEATS
@@ -138,3 +139,24 @@ def test_file_keeps_the_newest_events_and_survives_damage(tmp_path):
     assert file.read() == events[2:]
     file.write([(MAX_EVENTS + 1, RecordedEvent("failed", 1, 1, text="\N{SNOWMAN}" * 200))])
     assert [event.kind for _, event in file.read()] == ["leader", "leader", "failed"]
+
+
+async def test_a_leader_that_is_undrained_during_the_search_for_a_successor_stays(
+    autojump_clock, tmp_path, monkeypatch
+):
+    async with running(tmp_path) as cluster:
+        leader = await cluster.leader()
+        followers = await cluster.followers()
+        measure = speeds.measure
+
+        async def undrain_and_measure(*arguments):
+            await leader.node.drain(None, drained=False, force=False, timeout=1)
+            return await measure(*arguments)
+
+        for host in (*followers, leader):
+            await host.node.drain(None, drained=True, force=True, timeout=1)
+        monkeypatch.setattr(speeds, "measure", undrain_and_measure)
+        await followers[0].node.drain(None, drained=False, force=False, timeout=1)
+        await trio.sleep(10)
+        assert not leader.node.core.disk.standing.drained
+        assert await cluster.leader() is leader
