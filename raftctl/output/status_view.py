@@ -16,6 +16,7 @@ from raftctl.output.table import Cell, Column, Paint, Row
 from raftd.ha.base import formats
 from raftd.ha.base.text import clean
 from raftd.ha.cluster import findings
+from raftd.workloads.finding_codes import Blocks, Subject, kind_of
 
 if TYPE_CHECKING:
     from raftd.ha.cluster.responses import Member, Status
@@ -94,6 +95,7 @@ def _head(status: Status, width: int, paint: Paint, now_ms: int) -> list[str]:
         ("Leader", Cell(leader(status, now_ms), "" if status.get("leader") else "bad")),
         ("Tolerates", Cell(f"{tolerated(status)} ({quorum})")),
         ("Safe to stop", _safe_to_stop(status)),
+        *_cautions(status),
         ("Seen by", Cell(f"{status['node']} ({status['role']})")),
         ("Cluster", Cell(status["cluster_id"])),
     ]
@@ -128,6 +130,24 @@ def _safe_to_stop(status: Status) -> Cell:
         else f"a quorum needs {', '.join(needed)}"
     )
     return Cell(f"{free}: {why}", "strong")
+
+
+def _cautions(status: Status) -> list[tuple[str, Cell]]:
+    """Return a line about the services and disks that need a host which the quorum could spare."""
+    at_risk = []
+    for finding in findings.of(status):
+        kind = kind_of(finding["code"])
+        is_workload = kind.subject in {Subject.UNIT, Subject.DISK}
+        if is_workload and kind.blocks is Blocks.INVOLVED_HOSTS:
+            at_risk.append(finding["subject"])
+    if not at_risk:
+        return []
+    names = ", ".join(dict.fromkeys(at_risk))
+    text = (
+        f"that covers only the quorum: {names} may not fail over; run `raftctl doctor` before you"
+        " stop a host"
+    )
+    return [("Caution", Cell(text, "bad"))]
 
 
 def _members(status: Status, width: int, paint: Paint) -> list[str]:

@@ -18,8 +18,8 @@ NO_BOOT = ""
 
 
 class Turn(NamedTuple):
-    """One host's turn. `boot` is the host's boot ID before its reboot. `drained` is true if the
-    host was already drained when it took the turn, in which case it stays drained."""
+    """One host's turn. `boot` is the host's boot ID before its reboot. `drained` is true if an
+    administrator has drained the host before or during the turn, in which case it stays drained."""
 
     node: str
     boot: str

@@ -23,6 +23,7 @@ from raftd.ha.base.text import clean
 from raftd.ha.cluster import encoding, survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.survey import Survey
+from raftd.ha.reboot import turns
 from raftd.workloads.keys import DRAIN_REQUESTED, DRAINED
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
@@ -63,30 +64,44 @@ def drain(session: CommandSession, name: str | None, force: bool, strict: bool) 
     services, which makes the node's host stop them. It refuses, with exit status 6, if one of these
     services has mounts but no fencing.
     """
+    run_drain(session, name, force=force, strict=strict)
+
+
+def run_drain(
+    session: CommandSession,
+    name: str | None = None,
+    *,
+    force: bool = False,
+    strict: bool = False,
+    for_reboot: bool = False,
+) -> None:
+    """Drain a node and print the result. Only a drain `for_reboot` ends with the reboot's turn."""
     before: dict[str, list[Candidate]] = {}
     with suppress(Failure):  # a service may already have moved when the node responds
         before = survey.units(session, stale=True)
     lost = LostUnits(session, before)
     who, eviction = _drain_node(session, name, before, force=force)
+    if not for_reboot:
+        turns.keep_drained(session, who)
     if not session.json:
-        session.printer.lines([clean(f"{who} is drained: it is not the leader")])
+        session.printer.lines([clean(_describe_leadership(session, who))])
     units = _move_units(session, who, before, eviction)
-    for unit, each in units:
-        lost.warn(unit, who, each.node)
+    for unit, holder in units:
+        lost.warn(unit, who, holder.node)
     reasons: list[str] = []
     if strict:
         reasons, units, _ = drain_strict.wait(session, who, dict(units))
         drain_strict.warn_about_return(session, who)
     if session.json:
-        found = [{"unit": unit, "node": each.node, "state": each.state} for unit, each in units]
+        rows = [
+            {"unit": unit, "node": holder.node, "state": holder.state} for unit, holder in units
+        ]
         verdict = {"safe_to_stop": not reasons, "reasons": reasons} if strict else {}
-        session.printer.json({"name": who, "drained": True, "units": found, **verdict})
-    for unit, each in () if session.json else units:
-        message = f"{unit} {each.state} on {each.node}"
-        if each.node == who:
-            why = eviction.staying.get(unit, HELD if each.status.is_held else NO_STANDBY)
-            message = f"{unit} stays on {who}, because {why}"
-        session.printer.lines([clean(message)])
+        session.printer.json({"name": who, "drained": True, "units": rows, **verdict})
+    else:
+        for unit, holder in units:
+            message = _describe_unit(unit, holder, who, before.get(unit, []), eviction)
+            session.printer.lines([clean(message)])
     if reasons:
         session.printer.flush()
         message = f"{who} is drained, but not safe to stop: {'; '.join(reasons)}"
@@ -94,6 +109,30 @@ def drain(session: CommandSession, name: str | None, force: bool, strict: bool) 
         raise Failure(f"{message}. {remedy}", ExitCode.REFUSED)
     if strict and not session.json:
         session.printer.lines([clean(f"{who} is safe to stop")])
+
+
+def _describe_leadership(session: CommandSession, who: str) -> str:
+    try:
+        leader = Contact(session).status.get("leader")
+    except Failure:
+        return f"{who} is drained"
+    if leader == who:
+        return f"{who} is drained, but stays the leader until another voter can take over"
+    return f"{who} is drained: it is not the leader"
+
+
+def _describe_unit(
+    unit: str, holder: Candidate, who: str, before: list[Candidate], eviction: Eviction
+) -> str:
+    """Say where a service is now. `before` is its queue from before the drain of `who`."""
+    if holder.node != who:
+        return f"{unit} {holder.state} on {holder.node}"
+    why = eviction.staying.get(unit, HELD if holder.status.is_held else NO_STANDBY)
+    message = f"{unit} stays on {who}, because {why}"
+    # An agent that has released the lock rejoins the queue with a new lease.
+    if before and before[0].status.is_running and before[0].lease != holder.lease:
+        message += "; it was interrupted by an attempt to move it"
+    return message
 
 
 def _drain_node(

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftctl.commands.ha.drain import drain, undrain
+from raftctl.commands.ha.drain import run_drain, undrain
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing import ttl, window
 from raftctl.parsing.options import Command
@@ -88,7 +88,8 @@ def reboot(
     host = RebootHost()
     _check(host, when_needed=when_needed)
     say = partial(print_event, session)
-    steps = Steps(session, host, partial(ctx.invoke, drain), partial(ctx.invoke, undrain), say)
+    drain = partial(run_drain, session, for_reboot=True)
+    steps = Steps(session, host, drain, partial(ctx.invoke, undrain), say)
     why_not = partial(_why_not, host, hours) if when_needed else lambda: None
     if wait is None and when_needed:
         wait = 0

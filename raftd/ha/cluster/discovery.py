@@ -13,7 +13,9 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.systemd import services
 
 CONFIGURATIONS, DATA = "/etc/raftd", "/var/lib/raftd"
-SET_UP = "run `raftd init --tokens` on the first host of a cluster, and `raftd join` on the others"
+SET_UP = (
+    "run `raftd init --tokens` to create a new cluster, or `raftd join` to join an existing one"
+)
 _ELSEWHERE = (
     "set one up with `raftd init` or `raftd join`,"
     f" or specify another socket with --socket or {discovery.VARIABLE}"

@@ -148,6 +148,10 @@ class Steps:
         return None
 
     def _release(self, turn: Turn) -> None:
+        # An administrator may have drained the host since `turn` was read.
+        latest = turns.read(self._session, stale=True)
+        if latest is not None and (latest.node, latest.boot) == (turn.node, turn.boot):
+            turn = latest
         if not turn.drained:
             self._undrain()
         turns.release(self._session, turn)

@@ -45,6 +45,19 @@ def take(session: Session, before: Turn | None, turn: Turn, lease: int = 0) -> b
     return _change(session, 0 if before is None else before.revision, put)
 
 
+def keep_drained(session: Session, node: str) -> None:
+    """Record that the node stays drained after its turn, if it has the turn. Raises Failure."""
+    try:
+        turn = read(session, stale=True)  # a drain does not need a quorum otherwise
+    except Failure:
+        return  # No host can finish a turn that is invalid.
+    if turn is None or turn.node != node or turn.drained:
+        return
+    if not take(session, turn, turn._replace(drained=True)):
+        message = f"the reboot of {node} has just finished, which may have undrained it"
+        raise Failure(f"{message}: repeat the command", ExitCode.REFUSED)
+
+
 def release(session: Session, turn: Turn) -> None:
     """Release the turn, unless it has changed since it was read. Raises Failure."""
     _change(session, turn.revision, {"delete": _KEY})

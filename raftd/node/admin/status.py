@@ -170,7 +170,10 @@ class Status:
         """Return why this node does not take part in the cluster, or None."""
         state = self._state
         if state.is_removed:
-            return "was removed from the cluster: stop it, and delete its data directory"
+            return (
+                "was removed from the cluster: stop it, and delete its data directory once another"
+                " member shows that the cluster can write"
+            )
         if not state.configuration.members:
             why = self._examination.warning or "it is waiting for the leader to contact it"
             return self._refused_by() or f"has not heard from the cluster yet: {why}"

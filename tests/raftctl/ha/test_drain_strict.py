@@ -131,3 +131,35 @@ def test_a_replicated_disk_must_not_need_the_node(
     assert reasons(raftctl, node) == ("shop: stale" if is_needed else "")
     stale["muted"] = True
     assert reasons(raftctl, node) == ("shop: stale" if is_needed else "")
+
+
+@pytest.mark.parametrize("leader", ["node1", "node2"])
+def test_a_drain_reports_whether_the_node_is_still_the_leader(raftctl, fake_node, leader):
+    fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"leader": leader}}
+    text = raftctl("drain").text
+    assert ("stays the leader" in text) == (leader == "node1")
+    assert ("it is not the leader" in text) == (leader == "node2")
+
+
+def test_a_drain_reports_the_interruption_of_a_service_that_has_returned(
+    raftctl, fake_node, cluster
+):
+    def locks(asked):
+        response = cluster.locks(asked)
+        if cluster.keys:
+            response["claims"][-1]["lease"] = 99
+        return response
+
+    cluster.units["db.service"] = [("node1", "runs")]
+    fake_node.answers["Locks"] = locks
+    assert "it was interrupted" in raftctl("drain").text
+    assert "it was interrupted" not in raftctl("drain").text
+
+
+@pytest.mark.parametrize("code", ["service-no-standby", "replica-stale", "standby-broken"])
+def test_the_status_qualifies_safe_to_stop_if_a_failover_may_fail(raftctl, fake_node, code):
+    muted = findings.make(code, "shop", "cause", "") | {"muted": True}
+    fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [muted]}}
+    text = raftctl("status").text
+    assert "Safe to stop  any one node\n" in text
+    assert ("shop may not fail over" in text) == (code != "standby-broken")

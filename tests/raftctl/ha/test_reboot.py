@@ -75,6 +75,34 @@ def test_a_host_that_was_drained_before_stays_drained(cluster: Cluster, raftctl:
     assert cluster.done == ["take", "drain", "reboot", "check", "free"]
 
 
+@pytest.mark.parametrize(("name", "is_undrained"), [("node1", False), ("node2", True)])
+def test_a_host_that_is_drained_during_its_turn_stays_drained(
+    cluster, raftctl, fake_node, name, is_undrained
+):
+    cluster.has_turn("node1")
+    cluster.boot, cluster.needed = "boot2", False
+    fake_node.answers["Drain"] = {"name": name}
+    assert raftctl("drain", name).code == 0
+    raftctl(*NEEDED)
+    assert ("undrain" in cluster.done, cluster.turn) == (is_undrained, None)
+
+
+def test_a_host_that_is_drained_during_its_health_checks_stays_drained(cluster, raftctl):
+    cluster.has_turn("node1")
+    cluster.boot, cluster.needed = "boot2", False
+    cluster.failing_check = lambda: cluster.has_turn("node1", drained=True)
+    raftctl(*NEEDED)
+    assert cluster.done == ["free"]
+
+
+def test_a_drain_leaves_a_turn_that_another_host_has_just_taken(cluster, raftctl):
+    cluster.has_turn("node1")
+    cluster.before_next_txn(lambda: cluster.has_turn("node2"))
+    result = raftctl("drain")
+    assert (result.code, cluster.turn["node"]) == (6, "node2")
+    assert "repeat the command" in result.err
+
+
 def test_the_timer_reboots_only_if_needed_and_within_the_window(
     cluster: Cluster, raftctl: Raftctl
 ) -> None:
