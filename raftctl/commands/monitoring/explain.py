@@ -119,15 +119,24 @@ def _unit_facts(explanation: dict[str, Any]) -> Facts:
 
     down = None
     if explanation["outage"]:
-        down = f"for {explanation['outage']['length']}"
+        down = _downtime(explanation["outage"])
     elif explanation["previous"]:
         down = "for an unknown time"
+
+    latest = None
+    if later_outage := explanation["later_outage"]:
+        latest = f"an outage on {later_outage['previous']}, {later_outage['text']}"
+        move += ", before that outage"
+        cause = f"of the earlier move: {cause}"
+        if down:
+            down = f"during the earlier move: {down}"
 
     hosts = [f"{host['node']}: {_state(host)}" for host in explanation["hosts"]]
     omitted = len(explanation["outages"]) - _OUTAGES
     earlier = f"{omitted} earlier ones: `raftctl events` lists all" if omitted > 0 else None
     facts: Facts = [
         ("Unit", f"{explanation['unit']} {where}"),
+        ("Latest", latest),
         ("Last move", move),
         ("Cause", cause),
         ("Down", down),
@@ -137,6 +146,16 @@ def _unit_facts(explanation: dict[str, Any]) -> Facts:
     for outage in explanation["outages"][-_OUTAGES:]:
         facts.append(("Outage", outage["text"]))
     return facts
+
+
+def _downtime(outage: dict[str, Any]) -> str:
+    notes = []
+    if outage["earliest_ms"] is None:
+        notes.append("the start is unknown")
+    if outage["caveat"]:
+        notes.append(outage["caveat"])
+    length = f"for {outage['length']}"
+    return f"{length} ({'; '.join(notes)})" if notes else length
 
 
 def _state(host: dict[str, str]) -> str:

@@ -92,6 +92,15 @@ def outage_of(move: Move, outages: Sequence[Outage]) -> Outage | None:
     return None
 
 
+def outage_after(move: Move | None, outages: Sequence[Outage]) -> Outage | None:
+    """Return the last outage if it began after the move had completed.
+
+    No move is recorded if a set returns to a host that could not record its stop."""
+    if move is None or move.node is None or not outages:
+        return None
+    return outages[-1] if outages[-1].start_ms > move.time_ms else None
+
+
 def cause_of(move: Move, changes: Iterable[Event], outages: Sequence[Outage]) -> str:
     """Return the recorded reason for a move, or else what its `lock_changes` show."""
     if move.reason != services.UNRECORDED:

@@ -32,9 +32,14 @@ class Outage(NamedTuple):
     node: str | None = None
     code: str | None = None
     """CHECK if the health check failed, or SILENT if the lease of `previous` expired."""
+    is_left_over: bool = False
+    """`previous` has rebooted or has a new agent, but its former lease still has the lock."""
+    unconfirmed: frozenset[str] = frozenset()
+    """The nodes that were starting or running the set meanwhile, without a passing health check."""
 
     def as_json(self, now_ms: int | None) -> dict[str, Any]:
         fields = self._asdict()
+        del fields["is_left_over"], fields["unconfirmed"]
         fields["duration_ms"] = self._until(now_ms) - self.start_ms
         return fields
 
@@ -45,17 +50,32 @@ class Outage(NamedTuple):
             end = "(this node may have missed the end)"
         else:
             end = "(ongoing)"
-        when = f"from {moment(self.start_ms)} {end}, for {self.length(now_ms)}"
+        when = f"from {self._start_in_words()} {end}, for {self.length(now_ms)}"
         if self.code == SILENT:
-            return f"{when}: {self.previous} {LEASE_EXPIRED}"
-        if self.code == CHECK:
-            start = "counted from the last passing probe"
-            if self.earliest_ms is None:
-                start = "it began earlier"
-            return f"{when}: the check failed on {self.previous} ({start})"
+            when += f": {self.previous} {LEASE_EXPIRED}"
+        elif self.code == CHECK:
+            when += f": the check failed on {self.previous}"
+        elif self.earliest_ms is None:
+            when += f": it may have begun much earlier on {self.previous}"
+        return f"{when} ({self.caveat})" if self.caveat else when
+
+    def _start_in_words(self) -> str:
+        latest = moment(self.latest_ms)
         if self.earliest_ms is None:
-            return f"{when}: it may have begun much earlier, as {self.previous} did not record when"
-        return when
+            return f"an unknown time before {latest}" if self.end_ms is None else "an unknown time"
+        earliest = moment(self.earliest_ms)
+        return latest if earliest == latest else f"{earliest} at the earliest"
+
+    @property
+    def caveat(self) -> str | None:
+        """A note for an outage that depends on the health check, which may itself be wrong."""
+        nodes = set(self.unconfirmed)
+        if self.code == CHECK:
+            nodes.add(self.previous)
+        if not nodes:
+            return None
+        names = ", ".join(sorted(nodes))
+        return f"time without a passing check on {names} counts, even if clients were served"
 
     def length(self, now_ms: int | None) -> str:
         """Describe the duration as one value, a range or a lower bound."""
@@ -69,7 +89,7 @@ class Outage(NamedTuple):
         silence = duration(until_ms - self.start_ms)
         if silence == least:
             return f"at least {least}"
-        return f"at least {silence} if clients lost {self.previous} too, otherwise at least {least}"
+        return f"at least {silence}, unless {self.previous} kept serving while out of contact"
 
     def _until(self, now_ms: int | None) -> int:
         if self.end_ms is not None:

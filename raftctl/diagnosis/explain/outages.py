@@ -13,19 +13,18 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
 from itertools import groupby, islice
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from raftctl.diagnosis.contact import Contact
 from raftctl.diagnosis.explain import runs
-from raftctl.diagnosis.explain.moves import history, is_expiry, lease_of, text
+from raftctl.diagnosis.explain.agent_keys import AgentKeys, apply_change
+from raftctl.diagnosis.explain.moves import history, is_expiry, text
 from raftctl.diagnosis.explain.outage import CHECK, SILENT, Outage
 from raftd.ha.agent.holder import STEADY_S
 from raftd.ha.cluster.session import Session
-from raftd.quantities import duration_s
-from raftd.workloads import agents, clocks, services
-from raftd.workloads.keys import AGENTS, SERVICES, UNITS
+from raftd.workloads import agents, clocks
+from raftd.workloads.keys import AGENTS, BOOTS, SERVICES, UNITS
 from raftd.workloads.status import Status
 
 if TYPE_CHECKING:
@@ -49,7 +48,7 @@ def outages(session: Session, unit: str, *, is_elected: bool) -> list[Outage]:
     ongoing outage. Raises Failure."""
     events: list[Event] = []
     complete_from = 0
-    for key in (f"{UNITS}{unit}/", f"{AGENTS}{unit}/", f"{SERVICES}{unit}"):
+    for key in (f"{UNITS}{unit}/", f"{AGENTS}{unit}/", f"{SERVICES}{unit}", BOOTS):
         found = list(islice(history(session, key, prefix=key.endswith("/")), SEARCHED))
         if len(found) == SEARCHED:
             complete_from = max(complete_from, found[-1]["revision"] + 1)
@@ -79,36 +78,6 @@ def _is_restore(event: Event) -> bool:
     return event.get("value") is None and not event["node"]
 
 
-class _Agent(NamedTuple):
-    """The contents of one agent's queue key and report key, which share a lease."""
-
-    node: str
-    status: Status = Status.WAITS
-    phase: str = ""
-    check: str = ""
-    passed_ms: int | None = None
-    """When the last passing probe began, if the check fails and the agent has reported the time."""
-    written_ms: int = 0
-    """When the agent last wrote one of its keys."""
-    ttl_ms: int = 0
-    """The TTL in the agent's report, or 0."""
-    is_isolated: bool = False
-    """Another node has recorded the set's stop, because the agent's own node could not write."""
-
-    @property
-    def fails_check(self) -> bool:
-        return self.status is Status.AILING or self.check == agents.CHECK_FAILS
-
-    @property
-    def serves(self) -> bool:
-        """Whether the set is in service on this agent's host.
-
-        The status stays RUNS during a restart and a stop. Agents of raftd 0.2 report no phase."""
-        is_up = self.status.is_running or self.status is Status.HELD
-        is_changing = self.phase in {agents.RESTARTING, agents.STOPPING}
-        return is_up and not is_changing and not self.fails_check
-
-
 def _replay(events: Iterable[Event]) -> list[Outage]:
     """Return the outages that the changes of a unit's keys show. The last one may be ongoing."""
     replay = _Replay()
@@ -125,7 +94,7 @@ class _Replay:
     def __init__(self) -> None:
         self.ended: list[Outage] = []
         self.ongoing: Outage | None = None
-        self._agents: dict[str, _Agent] = {}
+        self._agents: dict[str, AgentKeys] = {}
         """The agents by their leases."""
         self._holder = ""
         """The lease of the last agent that served."""
@@ -135,12 +104,14 @@ class _Replay:
         """When the set last came into service."""
         self._is_unobserved = False
         """The set is in maintenance mode, and its agent has gone."""
+        self._unconfirmed: dict[str, str] = {}
+        """The node of each lease that has awaited its health check during the ongoing outage."""
 
     def apply(self, changes: list[Event]) -> None:
         """Apply the changes of one revision together, because they happened atomically."""
         before = dict(self._agents)
         for change in changes:
-            _apply(change, self._agents)
+            apply_change(change, self._agents)
         time_ms = changes[0]["time_ms"]
         serving = [lease for lease, agent in self._agents.items() if agent.serves]
         if serving:
@@ -150,29 +121,54 @@ class _Replay:
         elif self._holder and self.ongoing is None:
             self._stop(before, changes[0])
         if self.ongoing is not None:
-            dated = _with_check(self.ongoing, self._agents.get(self._holder))
-            self.ongoing = _not_before(dated, self._since_ms)
+            self.ongoing = self._updated(self.ongoing, before, changes[0])
 
-    def _resume(self, holder: str, before: dict[str, _Agent], time_ms: int) -> None:
+    def _updated(self, outage: Outage, before: dict[str, AgentKeys], change: Event) -> Outage:
+        """Return the ongoing outage with what the latest change shows about it."""
+        holder = self._agents.get(self._holder)
+        if outage.is_left_over and holder is None and self._holder in before:
+            expiry = _ended_with_lease(before[self._holder], change)
+            start_ms = min(outage.start_ms, expiry.start_ms)
+            if outage.code is None:
+                outage = outage._replace(code=expiry.code, start_ms=start_ms)
+        for lease, agent in self._agents.items():
+            if agent.awaits_check:
+                self._unconfirmed[lease] = agent.node
+        outage = outage._replace(
+            is_left_over=holder is not None and holder.is_left_over,
+            unconfirmed=frozenset(self._unconfirmed.values()),
+        )
+        return _not_before(_with_check(outage, holder), self._since_ms)
+
+    def _resume(self, holder: str, before: dict[str, AgentKeys], time_ms: int) -> None:
         self._holder = holder
         self._node = self._agents[holder].node
         if self.ongoing is not None:
             if holder in before and _was_steady(before[holder], self._agents[holder]):
                 time_ms -= int(STEADY_S * 1000)
             self._since_ms = max(time_ms, self.ongoing.latest_ms)
-            self.ended.append(self.ongoing._replace(end_ms=self._since_ms, node=self._node))
+            if holder in before and not before[holder].fails_check:
+                self._unconfirmed.pop(holder, None)  # Every normal start awaits its check.
+            ended = self.ongoing._replace(
+                end_ms=self._since_ms,
+                node=self._node,
+                is_left_over=False,
+                unconfirmed=frozenset(self._unconfirmed.values()),
+            )
+            self.ended.append(ended)
+        self._unconfirmed.clear()
         self._since_ms = self._since_ms or time_ms
         self.ongoing = None
         self._is_unobserved = False
 
-    def _restore(self, before: dict[str, _Agent], time_ms: int) -> None:
+    def _restore(self, before: dict[str, AgentKeys], time_ms: int) -> None:
         """Count from the restore, because the history since the backup is lost."""
         self._holder = ""
         self.ongoing = Outage(self._node, time_ms, time_ms)
         if any(agent.status.is_held for agent in before.values()):
             self.ongoing = None  # A set in maintenance mode keeps running.
 
-    def _stop(self, before: dict[str, _Agent], change: Event) -> None:
+    def _stop(self, before: dict[str, AgentKeys], change: Event) -> None:
         if _is_unobserved(self._agents):
             self._is_unobserved = True
         elif self._is_unobserved or self._holder in self._agents:
@@ -181,7 +177,7 @@ class _Replay:
             self.ongoing = _ended_with_lease(before[self._holder], change)
 
 
-def _ended_with_lease(holder: _Agent, deletion: Event) -> Outage:
+def _ended_with_lease(holder: AgentKeys, deletion: Event) -> Outage:
     """Return the outage of a holder whose keys showed a running set until their deletion."""
     outage = Outage(holder.node, deletion["time_ms"], deletion["time_ms"])
     if holder.is_isolated or not is_expiry(deletion, holder.node):
@@ -191,35 +187,7 @@ def _ended_with_lease(holder: _Agent, deletion: Event) -> Outage:
     return _not_before(outage, holder.written_ms)
 
 
-def _apply(event: Event, known: dict[str, _Agent]) -> None:
-    key, value, lease = text(event["key"]), event.get("value"), lease_of(event)
-    agent = known.get(lease, _Agent(event["node"]))._replace(written_ms=event["time_ms"])
-    if key.startswith(SERVICES):
-        _apply_move(services.decode(services.Move(), text(value)), event["node"], known)
-    elif value is None:
-        known.pop(lease, None)
-    elif key.startswith(UNITS):
-        known[lease] = agent._replace(status=Status.of(text(value)))
-    else:
-        report = agents.decode(text(value))
-        if report.check != agent.check:  # later reports repeat the age that the first one had
-            age_ms = report.last_pass_ms if report.check == agents.CHECK_FAILS else 0
-            agent = agent._replace(passed_ms=event["time_ms"] - age_ms if age_ms > 0 else None)
-        with suppress(KeyError, ValueError):
-            agent = agent._replace(ttl_ms=round(duration_s(report.values["ttl"]) * 1000))
-        known[lease] = agent._replace(phase=report.phase, check=report.check)
-
-
-def _apply_move(move: services.Move, writer: str, known: dict[str, _Agent]) -> None:
-    for lease, agent in known.items():
-        if move.node or agent.node != move.before:
-            continue
-        # This is the only sign of a service's failed check from an agent of raftd 0.4 or earlier.
-        check = agents.CHECK_FAILS if move.reason.startswith(services.FAILED_CHECK) else agent.check
-        known[lease] = agent._replace(check=check, is_isolated=writer != agent.node)
-
-
-def _with_check(outage: Outage, holder: _Agent | None) -> Outage:
+def _with_check(outage: Outage, holder: AgentKeys | None) -> Outage:
     """If the holder's check fails, count from its last passing probe, or from an unknown time."""
     if holder is None or not holder.fails_check:
         return outage
@@ -236,12 +204,12 @@ def _not_before(outage: Outage, time_ms: int) -> Outage:
     return outage._replace(start_ms=max(outage.start_ms, time_ms), earliest_ms=earliest_ms)
 
 
-def _was_steady(before: _Agent, after: _Agent) -> bool:
+def _was_steady(before: AgentKeys, after: AgentKeys) -> bool:
     """Return whether a restart has completed. Agents report that only after STEADY_S of uptime."""
     return (before.phase, after.phase) == (agents.RESTARTING, agents.RUNNING)
 
 
-def _is_unobserved(known: dict[str, _Agent]) -> bool:
+def _is_unobserved(known: dict[str, AgentKeys]) -> bool:
     """Return whether the set is in maintenance mode without an agent to report on it."""
     statuses = {each.status for each in known.values()}
     return Status.HELD_SILENT in statuses and Status.HELD_STOPPED not in statuses

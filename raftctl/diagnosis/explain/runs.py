@@ -20,7 +20,9 @@ _LATEST = attrgetter("latest_ms")
 
 
 class Run(NamedTuple):
-    """What one report says about a period in which the set was in service on `node`."""
+    """What one report says about a period in which the set was in service on `node`.
+
+    A stop that precedes the start belongs to the previous run on that node."""
 
     node: str
     reported_ms: int
@@ -48,8 +50,12 @@ def corrected(recorded: Iterable[Outage], runs: Iterable[Run]) -> list[Outage]:
     """Return the outages with the starts and ends that the runs show. All are oldest first."""
     outages = list(recorded)
     for run in runs:
-        _correct_end(outages, run)
-        _correct_start(outages, run)
+        if run.stopped_ms and run.started_ms and run.stopped_ms < run.started_ms:
+            _correct_start(outages, run)
+            _correct_end(outages, run._replace(last_up_ms=None, stopped_ms=None))
+        else:
+            _correct_end(outages, run)
+            _correct_start(outages, run)
     return outages
 
 

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from raftctl.diagnosis.contact import Contact
 from raftctl.diagnosis.explain import leaders, moves, outages, records
 from raftctl.diagnosis.explain.failures import failures
-from raftctl.diagnosis.explain.outage import Outage
+from raftctl.diagnosis.explain.outage import SILENT, Outage
 from raftctl.diagnosis.explain.resets import Reset, resets
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -18,6 +18,7 @@ from raftd.ha.cluster import survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.session import Session
 from raftd.workloads import agents
+from raftd.workloads.condition import Service
 from raftd.workloads.keys import AGENTS, report_of
 from raftd.workloads.services import UNRECORDED, Candidate
 
@@ -25,6 +26,7 @@ _NEAR_MS = 300_000
 _MAX_NEAR = 5
 _RESET = "the watchdog reset the host, because a fenced set had not stopped in time"
 _WHY_SILENT = "whether {} lost power, crashed, froze or was partitioned, or the other voters failed"
+_LEFT_OVER = "its previous agent has the lock until its lease expires"
 _UNCLEAR = "no probe had passed, and its agent did not report whether one had failed"
 
 
@@ -53,6 +55,14 @@ def explain_unit(session: Session, unit: str) -> dict[str, Any]:
     contact = Contact(session)
     all_outages = outages.outages(session, unit, is_elected=unit in survey.elected(session))
     diagnosis = _diagnose(session, unit, move, hosts, recorded, all_outages=all_outages)
+    later_outage = moves.outage_after(move, all_outages)
+    if move and later_outage:
+        later = _diagnose_outage(session, move, later_outage, recorded)
+        diagnosis = later._replace(cause=diagnosis.cause)
+    host_states = list(_hosts(session, unit, hosts))
+    if runs_on and _is_left_over(hosts, all_outages):
+        runs_on = None
+        host_states[0].update(state=_LEFT_OVER, check=None)
     unknown = diagnosis.unknown
     if move is None and runs_on:
         unknown = f"why it runs on {runs_on}: agents of raftd 0.1 do not record moves"
@@ -75,11 +85,12 @@ def explain_unit(session: Session, unit: str) -> dict[str, Any]:
         "cause": diagnosis.cause,
         "down_ms": move and move.down_ms,
         "outage": outage_of_move and _described(outage_of_move, now_ms),
+        "later_outage": later_outage and _described(later_outage, now_ms),
         "outages": [_described(outage, now_ms) for outage in all_outages],
         "evidence": diagnosis.evidence,
         "unknown": unknown,
         "remedy": remedy,
-        "hosts": list(_hosts(session, unit, hosts)),
+        "hosts": host_states,
     }
 
 
@@ -94,14 +105,8 @@ def _diagnose(
 ) -> _Diagnosis:
     """Collect what the records show about the unit's last move, if it has one. Raises Failure."""
     since = move.since if move else 0
-    failed, unclear = failures(session, unit, since)
-    evidence = [f"on {node}: {state}" for node, state in sorted(failed.items())]
-    evidence += [f"on {node}: {_UNCLEAR}" for node in sorted(unclear)]
-    suspects = set(failed)
     host_resets = resets(session, unit, since)
-    for reset in host_resets:
-        evidence.append(f"{moment(reset.time_ms)} on {reset.node}: {_RESET}")
-        suspects.add(reset.node)
+    evidence, suspects = _faults(session, unit, since, host_resets)
     changes = moves.lock_changes(session, unit)
     if move is None:
         return _Diagnosis(None, evidence, suspects, None)
@@ -126,6 +131,46 @@ def _diagnose(
     return _Diagnosis(cause, evidence, suspects, unknown)
 
 
+def _diagnose_outage(
+    session: Session, move: moves.Move, outage: Outage, recorded: records.Records
+) -> _Diagnosis:
+    """Collect what the records show about an outage after the last move. Raises Failure."""
+    host_resets = resets(session, move.unit, move.revision)
+    evidence, suspects = _faults(session, move.unit, move.revision, host_resets)
+    node = outage.previous
+    unknown = None
+    if outage.code == SILENT:
+        unknown = _WHY_SILENT.format(node)
+    elif outage.code is None and node not in suspects:
+        unknown = f"why it last stopped on {node}: its agent recorded no reason"
+    first_ms = max(move.time_ms, outage.start_ms - _NEAR_MS)
+    evidence += _of_node(recorded, node, first_ms, outage.latest_ms + _NEAR_MS)
+    if outage.end_ms is not None:
+        suspects = set(outage.unconfirmed)  # The other hosts' failures may be much older.
+    return _Diagnosis(None, evidence, suspects | {node}, unknown)
+
+
+def _faults(
+    session: Session, unit: str, since: int, host_resets: list[Reset]
+) -> tuple[list[str], set[str]]:
+    """Describe the resets and the failures after the revision `since`, and return their nodes."""
+    failed, unclear = failures(session, unit, since)
+    evidence = [f"on {node}: {state}" for node, state in sorted(failed.items())]
+    evidence += [f"on {node}: {_UNCLEAR}" for node in sorted(unclear)]
+    suspects = set(failed)
+    for reset in host_resets:
+        evidence.append(f"{moment(reset.time_ms)} on {reset.node}: {_RESET}")
+        suspects.add(reset.node)
+    return evidence, suspects
+
+
+def _is_left_over(hosts: list[Candidate], all_outages: list[Outage]) -> bool:
+    """Return whether the holder's status is that of an agent which no longer exists."""
+    if all_outages and all_outages[-1].is_left_over:
+        return True
+    return Service(hosts, {}).is_left_over
+
+
 def _doubt(contact: Contact, runs_on: str | None) -> str:
     """Return what is unknown because the stored state may be outdated, or an empty string."""
     if not contact.status["writable"]:
@@ -145,7 +190,7 @@ def _hosts(session: Session, unit: str, hosts: list[Candidate]) -> Iterator[dict
 
 def _described(outage: Outage, now_ms: int | None) -> dict[str, Any]:
     words = {"text": outage.in_words(now_ms), "length": outage.length(now_ms)}
-    return outage.as_json(now_ms) | words
+    return outage.as_json(now_ms) | words | {"caveat": outage.caveat}
 
 
 def _has_caused(reset: Reset, move: moves.Move) -> bool:

@@ -242,8 +242,8 @@ class Reporting:
         path = path_of(name)
         if not os.path.lexists(path) and file_settings == Settings():
             return (
-                f"{path} was deleted: restore it, or switch to the defaults, which have no health"
-                f" check and no fencing, with `{remedy}`"
+                f"{path} was deleted: restore it, or switch to the defaults with `{remedy}`, which"
+                " drops all of the file's settings, such as its health check and fencing"
             )
         return f"{path} has changed, and is not in use until `{remedy}`"
 

@@ -9,7 +9,7 @@ import pytest
 
 from raftd.ha.cluster.encoding import wire
 from raftd.workloads import agents
-from raftd.workloads.keys import place_of, report_of
+from raftd.workloads.keys import BOOTS, place_of, report_of
 from raftd.workloads.services import UNRECORDED, Move, encode
 from raftd.workloads.status import Status
 from tests.raftctl.monitoring.unit_history import FIRST, KEY, LOCK, serve
@@ -90,7 +90,66 @@ def test_only_an_expired_lease_shows_that_a_host_was_silent(daemon, raftctl, del
     assert ("a stopped responding" in found["outage"]["text"]) == is_silent
     assert found["outage"]["duration_ms"] == 2000 + 15_000 * is_silent
     assert found["outage"]["earliest_ms"] is None
-    assert found["outage"]["length"].endswith("at least 2.0 s")
+    length = "17 s, unless a kept serving while out of contact" if is_silent else "2.0 s"
+    assert found["outage"]["length"] == f"at least {length}"
+    assert found["outage"]["text"].startswith("from an unknown time until")
+
+
+@pytest.mark.parametrize(
+    ("change", "is_down"),
+    [
+        (place(2, "b", "waits"), True),
+        ((f"{BOOTS}b", "b", "second"), True),
+        ((f"{BOOTS}b", "b", "first"), False),
+        ((f"{BOOTS}a", "a", "second"), False),
+        (place(2, "a", "waits"), False),
+        (place(2, "b", Status.HELD_SILENT), False),
+    ],
+)
+def test_the_lock_of_a_previous_agent_is_an_ongoing_outage(daemon, raftctl, change, is_down):
+    serve(daemon, place(1, "b", "runs"), report(1, "b", boot="first"), change)
+    text = raftctl("explain", "web", columns=200).text
+    assert ("runs on b" in text) == ("b: runs" in text) == (not is_down)
+    assert ("(ongoing)" in text) == is_down
+
+
+def test_an_expiry_is_still_the_cause_after_a_quick_reboot(daemon, raftctl):
+    settings = report(7, "a", in_effect=("ttl = 15s",))
+    serve(daemon, settings, *failover(UNRECORDED, place(8, "a", "waits"), place(7, "b", None)))
+    explanation = json.loads(raftctl("explain", "web", "-o", "json").text)
+    assert "stopped responding" in explanation["cause"]
+    assert explanation["outage"]["duration_ms"] == 17_000
+    assert (explanation["runs_on"], explanation["later_outage"]) == ("b", None)
+
+
+def test_an_outage_after_the_last_move_is_told_apart_from_it(daemon, raftctl):
+    move = failover("has failed", place(7, "a", "has failed (signal)"))
+    standby = place(3, "c", "is broken: no")
+    serve(daemon, *move, standby, place(1, "c", None), place(2, "b", "runs"))
+    text = " ".join(raftctl("explain", "web").text.split())
+    assert "Latest an outage on b, from an unknown time" in text
+    assert "Cause of the earlier move: on a: has failed Down during the earlier move" in text
+    assert "Next on b: journalctl" in text
+    assert "Seen on a" not in text
+
+
+def test_one_report_can_date_a_stop_and_the_next_start(daemon, raftctl):
+    idle = [("other", "a", "x")] * 20
+    ages = report(1, "b", last_up_age_ms=16_000, stop_age_ms=12_000, start_age_ms=1000)
+    serve(daemon, place(7, "b", "runs"), *idle, place(7, "b", None), place(1, "b", "runs"), ages)
+    (outage,) = json.loads(raftctl("explain", "web", "-o", "json").text)["outages"]
+    assert outage["length"] == "11 s to 15 s"
+    assert outage["text"].startswith("from 1970-01-01T00:00:08Z at the earliest until")
+
+
+@pytest.mark.parametrize("has_wrong_check", [False, True])
+def test_an_outage_lists_the_hosts_whose_check_never_passed(daemon, raftctl, has_wrong_check):
+    starting = {"phase": agents.STARTING, "check": agents.CHECK_PENDING}
+    attempt = [report(3, "c", **starting), place(3, "c", None)] if has_wrong_check else []
+    serve(daemon, *failover("moved", place(7, "a", None), *attempt, report(1, "b", **starting)))
+    text = " ".join(raftctl("explain", "web").text.split())
+    caveat = "without a passing check on c counts, even if clients were served"
+    assert text.count(caveat) == text.count("passing check") == (2 if has_wrong_check else 0)
 
 
 @pytest.mark.parametrize(("state", "lengths"), [("waits", ["at least 2.0 s"]), (Status.HELD, [])])

@@ -181,10 +181,13 @@ def test_both_commands_show_an_outage_on_one_host_and_an_ongoing_one(daemon, raf
     assert past == {"previous": "a", "node": "a", "code": None, "earliest_ms": None, **times}
     assert (ongoing["start_ms"], ongoing["end_ms"]) == (6000, None)
     recent = raftctl("events", "--since", "1h", columns=200).text
-    assert "web.service was down from 1970-01-01T00:00:06Z (ongoing), for" in recent
+    assert (
+        "web.service was down from an unknown time before 1970-01-01T00:00:06Z (ongoing), for"
+        in recent
+    )
     assert len(recent.splitlines()) == 1
     explained = raftctl("explain", "web", columns=200).text
-    assert "from 1970-01-01T00:00:03Z until 1970-01-01T00:00:05Z, for at least 2.0 s" in explained
+    assert "from an unknown time until 1970-01-01T00:00:05Z, for at least 2.0 s" in explained
     assert "(ongoing)" in explained
 
 
