@@ -106,7 +106,7 @@ def test_a_service_that_is_enabled_again_is_reported_and_keeps_failing_over(thre
     first, second, third = three_hosts.values()
     for node, host in three_hosts.items():
         host.sh("systemctl enable --now app")
-        third.until(f"raftctl doctor -o json | grep 'on {node}: app.service is enabled'")
+        third.until(f"raftctl doctor -o json | grep '{node}: app.service is enabled'")
     assert (
         "`systemctl disable app.service`"
         in findings(first)["service-setup", "app.service"]["cause"]
