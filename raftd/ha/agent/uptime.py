@@ -23,7 +23,10 @@ class Uptime:
         self._started_at = 0.0
         """When the run began. 0 once that has been reported."""
         self._stopped_at = 0.0
-        """When the run had certainly ended. 0 once that has been reported."""
+        """When the last completed run had certainly ended. 0 once that has been reported, which may
+        be after the next run has begun."""
+        self._up_before_stop_at = 0.0
+        """The last time at which the set was up before `_stopped_at`."""
         self._last_up_at = 0.0
         self._failed_at = 0.0
         """When the first of the current series of failed probes began."""
@@ -39,7 +42,6 @@ class Uptime:
         if not self._is_up:
             self._is_up = True
             self._started_at = time
-            self._stopped_at = 0.0
             self._last_up_at = time
             self._failed_at = 0.0
         if check is not None and check.state.failures:
@@ -61,6 +63,7 @@ class Uptime:
         if not self._tenure.is_fresh:
             # A host that has lost contact with the cluster may have lost its clients as well.
             self._last_up_at = min(self._last_up_at, self._renewed_at)
+        self._up_before_stop_at = self._last_up_at
         self._stopped_at = self._failed_at or self._host.now()
 
     def _note_failed_probe(self, check: Check) -> None:
@@ -71,7 +74,7 @@ class Uptime:
         """Return the report with the ages of the observations that have not been reported."""
         return report._replace(
             start_age_ms=self._age_ms(self._started_at),
-            last_up_age_ms=self._age_ms(self._last_up_at) if self._stopped_at else 0,
+            last_up_age_ms=self._age_ms(self._up_before_stop_at) if self._stopped_at else 0,
             stop_age_ms=self._age_ms(self._stopped_at),
         )
 

@@ -295,3 +295,23 @@ def test_a_handover_is_not_shown_as_an_expiry(three, monkeypatch):
     assert (outage.node, outage.code) == ("node2", None)
     assert (outage.earliest_ms or 0) / 1000 <= truth.gaps[0][0]
     assert truth.gaps[0][0] <= outage.start_ms / 1000 <= truth.gaps[0][1]
+
+
+def test_a_stop_is_dated_if_the_set_starts_again_before_the_next_report(three, monkeypatch):
+    world = three()
+    world.run(10)
+    truth = Truth(world, serves_when_cut=True)
+    for name in ("node2", "node3"):
+        world[name].stop_elect()
+    world["node1"].start_s = 0.05
+    world.run(2)
+    world["node1"].cut()
+    world.run(30)
+    world["node1"].heal()
+    world.run(15)
+    (outage,) = shown(world, monkeypatch)
+    ((start, end),) = truth.gaps
+    assert outage.earliest_ms is not None
+    assert outage.earliest_ms / 1000 <= start
+    assert outage.latest_ms / 1000 == pytest.approx(start, abs=SLACK_S)
+    assert outage.end_ms / 1000 == pytest.approx(end, abs=SLACK_S)
