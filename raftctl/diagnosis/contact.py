@@ -7,6 +7,7 @@ from typing import Any
 
 from raftd.client.protocol import NODE
 from raftd.ha.cluster.session import Session
+from raftd.workloads.readiness import why_not_ready
 
 _PEER_TIMEOUT_MS = 500
 """How long the node waits for other members. A member that is down delays a command this long."""
@@ -33,10 +34,8 @@ class Contact:
             return f"{node} is not a member"
         if self.is_partitioned(node):
             return f"the leader cannot reach {node}"
-        if not member["reachable"]:
-            return f"{node} does not respond"
-        if member.get("problem"):
-            return f"{node} reports a problem ({member['problem']})"
+        if reason := why_not_ready(member):
+            return f"{node} {reason}"
         return ""
 
     def hints(self, unit: str, holder: str) -> Iterator[str]:

@@ -131,7 +131,7 @@ def _row(name: str, found: Survey, contact: Contact) -> list[Cell]:
         return [Cell(name), Cell("-"), Cell(_NO_AGENT, "bad"), Cell("-"), Cell("nobody", "bad")]
     holder = found.units[name][0]
     state = Cell(_state(holder), "bad" if holder.has_failed else "")
-    if contact.why_unconfirmed(holder.node):
+    if not _is_confirmed(name, holder, contact):
         state = Cell(f"{_state(holder)} (unconfirmed)", "bad")
     return [
         Cell(name),
@@ -140,6 +140,13 @@ def _row(name: str, found: Survey, contact: Contact) -> list[Cell]:
         Cell(words.moment(holder.since_ms)),
         _next_cell(found.next(name), contact),
     ]
+
+
+def _is_confirmed(name: str, holder: Candidate, contact: Contact) -> bool:
+    """Return whether the holder's state is current. It outlives the agent after a power cut."""
+    if holder.status is Status.RUNS and name in _causes(contact.status, "service-down"):
+        return False
+    return not contact.why_unconfirmed(holder.node)
 
 
 def _next_cell(successor: Candidate | None, contact: Contact) -> Cell:
@@ -168,7 +175,7 @@ def _as_json(name: str, cluster: Survey, contact: Contact) -> dict[str, Any]:
     if holder is not None:
         fields["node"] = holder.node
         fields["state"] = _state(holder)
-        fields["confirmed"] = not contact.why_unconfirmed(holder.node)
+        fields["confirmed"] = _is_confirmed(name, holder, contact)
         fields["since_ms"] = holder.since_ms
         successor = cluster.next(name)
         if successor is not None:

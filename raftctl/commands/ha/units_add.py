@@ -228,12 +228,14 @@ def _change(
     warnings += units_report.about_settings(plan, found)
     if held or data:
         warnings.append(local_data_advice(held or data, queue[0].node if held else node))
+    lease_warnings = []
     if plan.has_agent and queue and not queue[0].status.is_held:
-        warnings += units_report.about_lease(session, plan, queue[0], found["ttl_ms"])
+        lease_warnings = units_report.about_lease(session, plan, queue[0], found["ttl_ms"])
+    warnings += lease_warnings
     own = next((each for each in queue if each.node == node), None)
     fails = settles and (own is None or (plan.starts_agent and _has_failed(own) and not is_syncing))
     step = "" if fails else units_report.next_step(plan, found, status)
-    facts = list(units_report.facts(plan, found))
+    facts = list(units_report.facts(plan, found, is_pending=bool(lease_warnings)))
     units_report.report(session, found | {"warnings": warnings}, facts, step)
     if fails:
         state = "has no agent in the queue" if own is None else own.state

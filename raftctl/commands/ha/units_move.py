@@ -22,6 +22,7 @@ from raftd.ha.cluster import encoding, survey
 from raftd.ha.cluster.survey import Survey
 from raftd.ha.systemd.unit import service_for
 from raftd.workloads.keys import MOVES
+from raftd.workloads.readiness import why_not_ready
 from raftd.workloads.status import Status
 
 _DOCTOR = "run `raftctl doctor` for advice"
@@ -77,13 +78,15 @@ def _check(session: CommandSession, found: Survey, name: str, node: str) -> None
     candidate = next((each for each in found.units[name] if each.node == node), None)
     if candidate is None:
         status = session.call(f"{NODE}.GetStatus", {"timeout_ms": session.timeout_ms})["status"]
-        reachable = {member["name"]: member["reachable"] for member in status["members"]}
-        if node not in reachable:
+        members = {member["name"]: member for member in status["members"]}
+        if node not in members:
             message = f'member "{node}" does not exist: run `raftctl members` to list the members'
             raise Failure(message, ExitCode.NOT_FOUND)
-        why = f"enable {service_for(name)} there" if reachable[node] else "it does not respond"
-        message = f"{node} cannot run {name}: {why}"
-        raise Failure(message, ExitCode.REFUSED)
+        # The agent of a node that cannot write loses its place in the queue.
+        if reason := why_not_ready(members[node]):
+            refuse(f"{node} cannot run {name}: it {reason}; {_DOCTOR}")
+        remedy = f"enable {service_for(name)} there, or see its journal if it is already enabled"
+        refuse(f"{node} cannot run {name}: {remedy}")
     if node in found.drained:
         raise Failure(f"{node} is drained: first run `raftctl undrain {node}`", ExitCode.REFUSED)
     if candidate.status in {Status.CANNOT_START, Status.UNFIT, Status.PART}:

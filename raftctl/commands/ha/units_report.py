@@ -70,7 +70,8 @@ def result(plan: Plan, queue: Sequence[Candidate], failure: str | None) -> dict[
     }
 
 
-def facts(plan: Plan, found: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+def facts(plan: Plan, found: Mapping[str, Any], *, is_pending: bool) -> Iterator[tuple[str, str]]:
+    """Yield the rows about the set. `is_pending` means that the holder keeps older settings."""
     if not plan.changes:
         yield "Unchanged", f"{plan.unit} is already set up on this host"
     yield "Addresses", ", ".join(found["addresses"])
@@ -84,7 +85,10 @@ def facts(plan: Plan, found: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
         yield "Standby" if index else "Holder", f"{each['node']}: {state}"
     for each in found["differences"]:
         yield "Differs", f"compared with the holder, this host {each}"
-    yield "Failover", f"about {formats.duration(found['failover_ms'])} after a host fails"
+    failover = f"about {formats.duration(found['failover_ms'])} after a host fails"
+    if is_pending:
+        failover += ", once the holder uses these settings"
+    yield "Failover", failover
 
 
 def about_hosts(plan: Plan, queue: Sequence[Candidate], status: Mapping[str, Any]) -> Iterator[str]:

@@ -153,11 +153,33 @@ class Agent:
     def set_offered(self, *, is_offered: bool) -> None:
         self.set_eligibility(self.eligibility._replace(is_offered=is_offered))
 
+    def follow_reset(self) -> bool:
+        """Forget this host's failures and return True if `raftctl units reset-failed` has replaced
+        its status in the queue. Call this before that entry is overwritten or given up."""
+        place = self.tenure.place
+        if place is None or place.is_state_in_doubt or self.tenure.may_be_running:
+            return False
+        if not place.state or place.status not in {Status.BROKEN, Status.FAILED}:
+            return False
+        try:
+            # A stale read may lack this agent's own last write, so the reset is confirmed.
+            for stale in (True, False):
+                if not self.queue.is_listed_as_eligible(place, stale=stale):
+                    return False
+        except CallFailed:
+            return False
+        self.host.log("an administrator reset the failure state of this host")
+        self.set_eligibility(Eligibility())
+        place.set_state(Status.WAITS)
+        return True
+
     def publish_status(self, queue_status: str) -> None:
         """Publish this host's status in the queue. If the write fails, the next call retries it."""
         self.host.debug(f"state {self.state.name}, status in the queue: {queue_status}", "status")
         place = self.tenure.place
         if place is not None and (place.state != queue_status or place.is_state_in_doubt):
+            if self.follow_reset():
+                queue_status = self.queue_status
             with suppress(CallFailed):
                 self.queue.publish_status(place, queue_status)
 

@@ -349,23 +349,23 @@ class Election:
         why = self._interrupt
         self._host.report_status(str(why))
         if why.event is Event.TERMINATED:  # The set can keep serving during these calls.
-            self._skip_unreachable_standbys()
+            self._skip_unready_standbys()
         # Without this limit, the set is killed only if the lease is about to expire.
         kill_after_s = self._tenure.margins.stop_time_s if why.event in URGENT else math.inf
         self._agent.stop(kill_after_s)
         self._holder.record(why)
         if why.event in FAILURES or why.reason == Status.AILING:
-            self._skip_unreachable_standbys()  # not earlier, because a failed set must stop first
+            self._skip_unready_standbys()  # not earlier, because a failed set must stop first
         self._tenure.release()
         self._agent.notify()
         if self._holder.is_flap:
             flapping.record(self._agent.queue)
         return Event.STOPPED
 
-    def _skip_unreachable_standbys(self) -> None:
+    def _skip_unready_standbys(self) -> None:
         if self._tenure.has_lock:
             with suppress(CallFailed):
-                self._holder.switchover.dequeue_unreachable()
+                self._holder.switchover.dequeue_unready()
 
     def _end(self) -> Event:
         """Stop the set unless it is held, release the lease, and wait for the notify command."""

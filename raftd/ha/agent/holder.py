@@ -209,6 +209,7 @@ class HolderStates:
 
     def record(self, why: Interrupt) -> None:
         """Update this host's eligibility after the set has stopped, and record why it stopped."""
+        self._agent.follow_reset()
         old = self._agent.eligibility
         now = self._host.now()
         run_s = None if self._up_since is None else now - self._up_since
@@ -281,6 +282,8 @@ class HolderStates:
             return
         self._poll_at = self._host.now() + POLL_S
         self.switchover.awaits_turn = False
+        if agent.follow_reset():
+            queue_status = self._queue_status()
         agent.publish_status(queue_status)
         self._leave_if_necessary(place, queue_status)
         self._host.turns.release(MOVE)

@@ -38,6 +38,7 @@ from raftd.workloads.keys import (
     place_of,
 )
 from raftd.workloads.preferences import Preference
+from raftd.workloads.readiness import why_not_ready
 from raftd.workloads.services import Candidate, Move, by_unit
 from raftd.workloads.status import Status
 
@@ -187,11 +188,15 @@ class Queue:
 
         return self._do(_QuickCall(f"{NODE}.GetStatus", {}, read))
 
-    def reachable_nodes(self, *, is_patient: bool) -> set[str]:
-        """Return the members that respond to this node. `is_patient` gives them more time."""
+    def ready_nodes(self, *, is_patient: bool) -> set[str]:
+        """Return the members that respond and can write. `is_patient` gives them more time."""
         call_type = _RollCall if is_patient else _QuickCall
         reply = self._do(call_type(f"{NODE}.GetStatus", {}, dict))
-        return {member["name"] for member in reply["status"]["members"] if member["reachable"]}
+        members = reply["status"]["members"]
+        has_leader = any(member["role"] == "leader" for member in members)
+        if not has_leader and not is_patient:
+            return set()  # only the leader's response shows which members are behind
+        return {member["name"] for member in members if not why_not_ready(member)}
 
     def cluster_id(self) -> str:
         reply = self._do(_QuickCall(f"{NODE}.GetStatus", {}, dict))
@@ -268,6 +273,12 @@ class Queue:
             self.write(status, only_if=[is_queued(self.unit, place.lease)])
             place.is_state_in_doubt = False
         place.set_state(state)
+
+    def is_listed_as_eligible(self, place: QueuePlace, *, stale: bool) -> bool:
+        for candidate in self.candidates(stale=stale):
+            if candidate.lease == place.lease:
+                return candidate.status is Status.WAITS
+        return False
 
     def delete_request(self, request: Item) -> None:
         """Delete a move request, unless a newer one has replaced it."""

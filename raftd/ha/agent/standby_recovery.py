@@ -42,14 +42,10 @@ class StandbyRecovery:
     def _recover(self, place: QueuePlace, now: float) -> None:
         """Follow a reset by an administrator, or else the holder's health. Raises CallFailed."""
         agent = self._agent
-        candidates = agent.queue.candidates()
-        # A stale read may lack this agent's own last write, so the reset is confirmed.
-        if _was_reset(place, candidates) and _was_reset(place, agent.queue.candidates(stale=False)):
-            agent.host.log("an administrator reset the failure state of this host")
-            agent.set_eligibility(Eligibility())
-            place.set_state(Status.WAITS)
+        if agent.follow_reset():
             return
 
+        candidates = agent.queue.candidates()
         is_standby = any(standby.lease == place.lease for standby in candidates[1:])
         if not is_standby:
             return
@@ -94,11 +90,3 @@ class StandbyRecovery:
             agent.set_offered(is_offered=True)
         elif holder.status is Status.RUNS or holder.status.is_held:
             agent.set_offered(is_offered=False)
-
-
-def _was_reset(place: QueuePlace, candidates: list[Candidate]) -> bool:
-    """Return whether the queue lists this host as eligible, although it has published a failure."""
-    has_published_failure = place.state != "" and place.status in {Status.BROKEN, Status.FAILED}
-    if not has_published_failure:
-        return False
-    return any(host.lease == place.lease and host.status is Status.WAITS for host in candidates)

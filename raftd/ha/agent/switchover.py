@@ -22,7 +22,7 @@ from raftd.workloads.keys import place_of
 from raftd.workloads.status import Status
 
 DEQUEUE_INTERVAL_S = 5 * POLL_S
-"""After a removal of standbys, none is removed for this long. One that queues again is alive."""
+"""After a removal of standbys, none is removed for this long. One that queues again can write."""
 
 
 class Switchover:
@@ -98,37 +98,37 @@ class Switchover:
             self.awaits_turn = True
             return False
 
-        # A failing set stops first. `Election` removes the unreachable standbys after that stop.
+        # A failing set stops first. `Election` removes the unready standbys after that stop.
         if agent.state is not State.RUNNING or is_by_check:
             return True
         # If standbys were removed, the next poll ranks the remaining hosts.
-        return not self.dequeue_unreachable()
+        return not self.dequeue_unready()
 
-    def dequeue_unreachable(self) -> bool:
-        """Remove the standbys whose nodes do not respond, and return whether there were any.
+    def dequeue_unready(self) -> bool:
+        """Remove the standbys whose nodes are silent or cannot write. Return whether any were.
 
         Call this before the lock is released, which would otherwise be unused until their leases
-        expire. A node that responds removes its own dead standbys. Raises CallFailed."""
+        expire. A node that works removes its own dead standbys. Raises CallFailed."""
         queue = self._queue
         tenure = self._tenure
         # Each call takes time, and none of them may delay a stop that the deadline requires.
         if tenure.must_stop or self._host.now() < self._dequeue_at:
             return False
         candidates = queue.candidates()
-        dead = [standby for standby in candidates[1:] if standby.status.may_be_dequeued]
+        unready = [standby for standby in candidates[1:] if standby.status.may_be_dequeued]
         # A node that misses the first, quick query gets more time in a second one.
         for is_patient in (False, True):
-            if dead and not tenure.must_stop:
-                reachable = queue.reachable_nodes(is_patient=is_patient)
-                dead = [standby for standby in dead if standby.node not in reachable]
-        if not dead or tenure.must_stop:
+            if unready and not tenure.must_stop:
+                ready_nodes = queue.ready_nodes(is_patient=is_patient)
+                unready = [standby for standby in unready if standby.node not in ready_nodes]
+        if not unready or tenure.must_stop:
             return False
         if candidates[0].lease != tenure.lease:
             return False
 
         # If this host has lost the lock meanwhile, one of these standbys may be the new holder.
         still_has_lock = is_queued(queue.unit, tenure.lease)
-        deletes = [Delete(place_of(queue.unit, standby.lease)) for standby in dead]
+        deletes = [Delete(place_of(queue.unit, standby.lease)) for standby in unready]
         queue.write(*deletes, only_if=[still_has_lock])
         self._dequeue_at = self._host.now() + DEQUEUE_INTERVAL_S
         return True

@@ -20,9 +20,9 @@ from raftd.node.admin.reports import NodeReport
 from raftd.raft import quorum
 from raftd.raft.configuration import Configuration
 from raftd.raft.state import Settings
+from raftd.workloads.readiness import DATA_LOST
 
 SILENT = "does not respond"
-DATA_LOST = "has lost its data files"
 
 
 class Spares:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from raftd.findings import CLUSTER, Finding, finding
 from raftd.node.admin.reports import ClusterStatus
-from raftd.node.admin.spares import DATA_LOST
+from raftd.workloads.readiness import DATA_LOST
 
 
 def findings(status: ClusterStatus) -> Iterator[Finding]:

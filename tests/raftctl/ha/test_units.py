@@ -215,3 +215,21 @@ def test_a_service_without_a_queue_is_listed_as_down(raftctl, fake_node, has_oth
     down = findings.make("service-down", "web.service", "the service is down", "")
     fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [down]}}
     assert "web.service: the service is down" in raftctl("units").text
+
+
+def test_a_node_that_is_behind_is_named_as_the_obstacle(raftctl, fake_node):
+    reason = "has not caught up with the log"
+    status = canned.healthy()
+    for member in status["members"][1:]:
+        member["why_not_spare"] = reason
+    fake_node.answers["GetStatus"] = {"status": status}
+    assert f"may be unable to move to node2, because node2 {reason}" in raftctl("units").text
+    result = raftctl("units", "move", "app", "node3")
+    assert result.code == 6
+    assert f"node3 cannot run app.service: it {reason}" in result.err
+
+
+def test_the_state_runs_is_unconfirmed_while_the_service_is_down(raftctl, fake_node):
+    down = {"code": "service-down", "subject": "app.service", "cause": "the service is down"}
+    fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [down]}}
+    assert "runs (unconfirmed)" in raftctl("units", columns=100).text

@@ -112,11 +112,11 @@ def test_failback_is_not_requested_if_it_has_just_been_suspended(queue):
 
 def dequeue_unreachable(queue, place):
     """Let node1 remove the unreachable standbys, while no other node responds."""
-    queue.reachable_nodes = lambda **_: {"node1"}
+    queue.ready_nodes = lambda **_: {"node1"}
     tenure = SimpleNamespace(lease=place.lease, must_stop=False)
     host = SimpleNamespace(now=lambda: 0.0)
     agent = SimpleNamespace(queue=queue, tenure=tenure, host=host)
-    Switchover(agent, health=None, own_status=None).dequeue_unreachable()
+    Switchover(agent, health=None, own_status=None).dequeue_unready()
 
 
 def test_a_holder_dequeues_unreachable_standbys_but_not_the_keys_of_holds_or_other_sets(queue):

@@ -306,3 +306,21 @@ def test_with_only_broken_standbys_the_service_stays_until_an_administrator_move
     move_request(world, "node3")
     world.run(5)
     assert world.states()["node3"] == Status.RUNS
+
+
+@pytest.mark.parametrize("seed", seeds(4))
+def test_a_reset_lasts_while_broken_hosts_take_turns(three, seed):
+    world = three()
+    world["node2"].lives_s = 0.05
+    world["node3"].lives_s = 0.05
+    world["node1"].stop_elect()
+    world.run(random.Random(seed).uniform(10, 36))
+    world["node2"].lives_s = math.inf
+    world["node3"].lives_s = math.inf
+    failed = [claim for claim in world.queue() if status(world, claim.node).has_failed]
+    assert failed
+    for claim in failed:  # raftctl units reset-failed
+        world.put(place_of(UNIT, claim.lease), Status.WAITS, claim.lease)
+    world.run(4)
+    assert world.running()
+    assert all(status(world, claim.node).works for claim in failed)

@@ -42,6 +42,7 @@ def test_a_write_with_an_unknown_outcome_leaves_no_outdated_status(seed):
     dice = random.Random(seed)
     queue = UnreliableQueue(dice)
     agent = SimpleNamespace(
+        follow_reset=lambda: False,
         queue=queue,
         tenure=SimpleNamespace(place=Place()),
         host=SimpleNamespace(debug=lambda *_: None),
