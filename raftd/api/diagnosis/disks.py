@@ -199,7 +199,8 @@ def _outage(name: str, disk: Disk) -> tuple[str, str]:
     if any(disk.state(host) == disks.SYNCING for host in hosts):
         return f"{cause}. Wait for the resync", "raftctl disks"
     cause += ". Bring both hosts, their devices and the replication link back online"
-    if usable := [host for host, report in disk.reports.items() if report.view.has_data]:
+    usable = [host for host, report in disk.reports.items() if report.view.has_data]
+    if usable:
         cause += (
             f". If that is impossible, run `{use}` on {' or '.join(usable)} to accept the data loss"
         )

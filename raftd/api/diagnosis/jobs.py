@@ -60,12 +60,15 @@ def _sighting(run: Run, workloads: Workloads, status: ClusterStatus) -> Sighting
     member = next((member for member in status.members if member.name == run.node), None)
     if member is None:
         return Sighting(is_member=False)
+    sighting = Sighting()
+    if not member.reachable:
+        sighting = sighting._replace(silent_ms=member.last_contact_ms or 0)
     boot = workloads.boots.get(run.node)
-    return Sighting(
-        silent_ms=0 if member.reachable else member.last_contact_ms or 0,
-        boot=boot.value.decode(errors="replace") if boot and boot.modified > run.revision else "",
-        is_alive=False if run.node == status.node and _has_ended(run.process) else None,
-    )
+    if boot and boot.modified > run.revision:
+        sighting = sighting._replace(boot=boot.value.decode(errors="replace"))
+    if run.node == status.node and _has_ended(run.process):
+        sighting = sighting._replace(is_alive=False)
+    return sighting
 
 
 def _has_ended(process: str) -> bool:

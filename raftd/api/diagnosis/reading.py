@@ -66,15 +66,17 @@ class WorkloadReader:
 
         With `failovers`, also look up when each unit last failed over, at one query per unit."""
         self._boots, records, muted = await self._below_each(keys.BOOTS, keys.DISKS, keys.MUTES)
-        units, runs = await self._units(failovers=failovers), await self._jobs()
-        turn, disks = await self._turn(), await self._disks(records) if records else {}
-        users = set(await self._below(keys.DISK_USERS) if records else ())
-        accepted = mutes.decode_all({name: _text(item.value) for name, item in muted.items()})
+        units = await self._units(failovers=failovers)
+        runs = await self._jobs()
+        turn = await self._turn()
+        disks: dict[str, Disk] = {}
+        users: set[str] = set()
+        if records:
+            replicas = await self._below(keys.REPLICAS)
+            disks = decode_all(_texts(records), _texts(replicas))
+            users = set(await self._below(keys.DISK_USERS))
+        accepted = mutes.decode_all(_texts(muted))
         return Workloads(units, runs, self._boots, turn, self._damaged, disks, users, accepted)
-
-    async def _disks(self, records: Mapping[str, Item]) -> dict[str, Disk]:
-        both = (records, await self._below(keys.REPLICAS))
-        return decode_all(*({key: _text(item.value) for key, item in e.items()} for e in both))
 
     async def _units(self, *, failovers: bool) -> dict[str, Service]:
         moves = await self._below(keys.SERVICES)
@@ -85,11 +87,12 @@ class WorkloadReader:
         reports, flaps = await self._below_each(keys.AGENTS, keys.FLAPS)
         for key, item in sorted(flaps.items(), key=lambda each: each[1].modified):
             self._flaps.setdefault(key.partition("/")[0], []).append(_text(item.value))
-        return {
-            name: await self._service(name, queue, reports, moves.get(name) if failovers else None)
-            for name, queue in sorted(queues.items())
-            if not services.is_only_part(queue)
-        }
+        units = {}
+        for name, queue in sorted(queues.items()):
+            if not services.is_only_part(queue):
+                move = moves.get(name) if failovers else None
+                units[name] = await self._service(name, queue, reports, move)
+        return units
 
     async def _queues(self) -> dict[str, list[Candidate]]:
         """Return the lock queue of each unit. This takes a single query, because on a busy host
@@ -203,6 +206,10 @@ class WorkloadReader:
             if not page.more:
                 return found
             after = page.items[-1].key
+
+
+def _texts(items: Mapping[str, Item]) -> dict[str, str]:
+    return {key: _text(item.value) for key, item in items.items()}
 
 
 def _text(data: bytes) -> str:

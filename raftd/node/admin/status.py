@@ -131,15 +131,7 @@ class Status:
             uptime_ms=int((now - self._started) * 1000),
             has_quorum=self._core.raft.has_quorum() and problem is None and not is_stalled,
             problem=problem or self._outside() or self._refused_by(),
-            peers=tuple(
-                PeerReport(
-                    name,
-                    progress.match_index,
-                    int((now - progress.last_contact) * 1000),
-                    self._peers.refused.get(name) or (_LOST if progress.has_lost else None),
-                )
-                for name, progress in state.progress.items()
-            ),
+            peers=self._followers(now),
             supports=self._core.settings.feature_level,
             feature_level=context.level,
             check_index=context.check_index,
@@ -162,6 +154,17 @@ class Status:
             voters=state.configuration.voters,
             outgoing_voters=state.configuration.outgoing_voters,
         )
+
+    def _followers(self, now: float) -> tuple[PeerReport, ...]:
+        """Return what this node knows about its followers, if it is the leader."""
+        followers = []
+        for name, progress in self._state.progress.items():
+            refused = self._peers.refused.get(name)
+            if not refused and progress.has_lost:
+                refused = _LOST
+            last_contact_ms = int((now - progress.last_contact) * 1000)
+            followers.append(PeerReport(name, progress.match_index, last_contact_ms, refused))
+        return tuple(followers)
 
     def _now_ms(self) -> int:
         return int(self._core.wall_clock() * 1000)
