@@ -48,6 +48,8 @@ class Election:
         """Replaced each time the host passes through JOINING, which includes the end of a hold."""
         self._interrupt = Interrupt(Event.TERMINATED)
         """The most recent interrupt. In STOPPING, it is the reason for the stop."""
+        self._has_lost_lock = False
+        """This host has stopped the set because it could not renew the lease, which may remain."""
         self._refusal: Failure | None = None
         """The error that `run` raises after the set has stopped."""
         self._unreachable_at = -math.inf
@@ -182,6 +184,9 @@ class Election:
     def _try_to_join(self) -> bool:
         """Request the lock once, and return whether this host has a place in the queue."""
         try:
+            if self._has_lost_lock:
+                self._holder.switchover.dequeue_all()  # before `join` revokes the old lease
+                self._has_lost_lock = False
             self._tenure.join(self._agent.queue_status)
         except Invalid as error:
             if self._host.now() >= self._unreachable_at + LEVEL_S:
@@ -356,6 +361,7 @@ class Election:
         self._holder.record(why)
         if why.event in FAILURES or why.reason == Status.AILING:
             self._skip_unready_standbys()  # not earlier, because a failed set must stop first
+        self._has_lost_lock = why.event is Event.LOST and self._tenure.has_lock
         self._tenure.release()
         self._agent.notify()
         if self._holder.is_flap:

@@ -19,6 +19,7 @@ from raftd.ha.agent.queue import is_queued
 from raftd.ha.agent.states import Event, Interrupt, State
 from raftd.ha.local.turns import MOVE
 from raftd.workloads.keys import place_of
+from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 
 DEQUEUE_INTERVAL_S = 5 * POLL_S
@@ -114,8 +115,7 @@ class Switchover:
         # Each call takes time, and none of them may delay a stop that the deadline requires.
         if tenure.must_stop or self._host.now() < self._dequeue_at:
             return False
-        candidates = queue.candidates()
-        unready = [standby for standby in candidates[1:] if standby.status.may_be_dequeued]
+        unready = self._removable_standbys()
         # A node that misses the first, quick query gets more time in a second one.
         for is_patient in (False, True):
             if unready and not tenure.must_stop:
@@ -123,12 +123,28 @@ class Switchover:
                 unready = [standby for standby in unready if standby.node not in ready_nodes]
         if not unready or tenure.must_stop:
             return False
-        if candidates[0].lease != tenure.lease:
-            return False
-
-        # If this host has lost the lock meanwhile, one of these standbys may be the new holder.
-        still_has_lock = is_queued(queue.unit, tenure.lease)
-        deletes = [Delete(place_of(queue.unit, standby.lease)) for standby in unready]
-        queue.write(*deletes, only_if=[still_has_lock])
+        self._dequeue(unready)
         self._dequeue_at = self._host.now() + DEQUEUE_INTERVAL_S
         return True
+
+    def dequeue_all(self) -> None:
+        """Remove all standbys, if a lease that this host could not renew still has the lock.
+
+        After a loss of the quorum, a restarted node's grace period prolongs the leases of dead
+        agents, even on hosts that are back. Working agents queue again. Raises CallFailed."""
+        if standbys := self._removable_standbys():
+            self._dequeue(standbys)
+
+    def _removable_standbys(self) -> list[Candidate]:
+        """Return the standbys that may be removed, if this host is first in the queue."""
+        candidates = self._queue.candidates()
+        if not candidates or candidates[0].lease != self._tenure.lease:
+            return []
+        return [standby for standby in candidates[1:] if standby.status.may_be_dequeued]
+
+    def _dequeue(self, standbys: list[Candidate]) -> None:
+        unit = self._queue.unit
+        # If this host has lost the lock meanwhile, one of these standbys may be the new holder.
+        still_has_lock = is_queued(unit, self._tenure.lease)
+        deletes = [Delete(place_of(unit, standby.lease)) for standby in standbys]
+        self._queue.write(*deletes, only_if=[still_has_lock])
