@@ -20,7 +20,7 @@ from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import discovery
-from raftd.ha.cluster.findings import make
+from raftd.ha.cluster.findings import is_critical, make
 from raftd.ha.cluster.session import Session
 from raftd.ha.systemd import services
 
@@ -80,7 +80,9 @@ def examine(file: Path, failure: Failure) -> Iterator[Finding]:
         cause, command = f"{unit} is {state}", f"journalctl -e -u {quote(unit)}"
         if state == "failed":
             cause = f"{unit} has failed ({result})"
-            command = f"systemctl restart {quote(unit)}"
+            # A restart would fail again if the files have a problem.
+            if not any(map(is_critical, file_findings)):
+                command = f"systemctl restart {quote(unit)}"
         if line := services.last_line(unit):
             cause += f"; last log line: {line}"
     else:

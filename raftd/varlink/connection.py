@@ -139,7 +139,7 @@ class Connection:
             except Malformed as error:
                 self._refuse_bytes(str(error))
             except OutOfMemory:
-                reason = "too many concurrent large calls; try again later"
+                reason = "too many concurrent large calls"
                 self._refuse(CallError(protocol.BUSY, {"reason": reason}))
             self._proceed()
         except Exception as error:

@@ -105,10 +105,6 @@ def _term_facts(found: dict[str, Any]) -> Facts:
 
 def _unit_facts(explanation: dict[str, Any]) -> Facts:
     """Return the labeled lines that summarize the result of `explain_unit`."""
-    where = "is not reported as running"
-    if explanation["runs_on"]:
-        where = f"runs on {explanation['runs_on']}"
-
     move = "none is recorded"
     if explanation["move"]:
         move = f"{explanation['move']}, {moment(explanation['time_ms'])}"
@@ -131,21 +127,32 @@ def _unit_facts(explanation: dict[str, Any]) -> Facts:
         if down:
             down = f"during the earlier move: {down}"
 
-    hosts = [f"{host['node']}: {_state(host)}" for host in explanation["hosts"]]
+    hosts = "; ".join(f"{host['node']}: {_state(host)}" for host in explanation["hosts"])
+    if hosts and not explanation["confirmed"]:
+        hosts += " (as last recorded)"
     omitted = len(explanation["outages"]) - _OUTAGES
     earlier = f"{omitted} earlier ones: `raftctl events` lists all" if omitted > 0 else None
     facts: Facts = [
-        ("Unit", f"{explanation['unit']} {where}"),
+        ("Unit", f"{explanation['unit']} {_where(explanation)}"),
         ("Latest", latest),
         ("Last move", move),
         ("Cause", cause),
         ("Down", down),
-        ("Hosts", "; ".join(hosts)),
+        ("Hosts", hosts),
         ("Outages", earlier),
     ]
     for outage in explanation["outages"][-_OUTAGES:]:
         facts.append(("Outage", outage["text"]))
     return facts
+
+
+def _where(explanation: dict[str, Any]) -> str:
+    node = explanation["runs_on"]
+    if not node:
+        return "is not reported as running"
+    if not explanation["confirmed"]:
+        return f"may be down: it was last recorded as running on {node}"
+    return f"runs on {node}"
 
 
 def _downtime(outage: dict[str, Any]) -> str:

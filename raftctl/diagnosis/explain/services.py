@@ -66,7 +66,8 @@ def explain_unit(session: Session, unit: str) -> dict[str, Any]:
     unknown = diagnosis.unknown
     if move is None and runs_on:
         unknown = f"why it runs on {runs_on}: agents of raftd 0.1 do not record moves"
-    if doubt := _doubt(contact, runs_on):
+    doubt = _doubt(contact, runs_on)
+    if doubt:
         unknown = f"{doubt}; {unknown}" if unknown else doubt
     remedy = None
     if diagnosis.suspects:
@@ -78,6 +79,7 @@ def explain_unit(session: Session, unit: str) -> dict[str, Any]:
     return {
         "unit": unit,
         "runs_on": runs_on,
+        "confirmed": not doubt,
         "move": move and move.way,
         "node": move and move.node,
         "previous": move and move.previous,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Mapping
+from shlex import quote
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from raftd.client import calls
@@ -17,7 +18,7 @@ from raftd.ha.systemd.unit import elected_name, ip_of
 from raftd.workloads import agents, preferences, services
 from raftd.workloads.keys import AGENTS, DRAINED, HOLDERS, MOVES, PREFERENCES, SERVICES, report_of
 from raftd.workloads.preferences import Preference
-from raftd.workloads.services import Candidate
+from raftd.workloads.services import Candidate, agent_of
 from raftd.workloads.status import Status
 
 if TYPE_CHECKING:
@@ -214,6 +215,10 @@ def _check_node(session: Session, node: str, unit: str) -> None:
     status = session.call(f"{NODE}.GetStatus", {"timeout_ms": 1000})["status"]
     for member in status["members"]:
         if member["name"] == node and member["reachable"] and member.get("problem"):
-            message = f"{unit} cannot move off {node} until that node has recovered"
-            remedy = "run `raftctl doctor` for advice"
-            raise Failure(f"{message}: {member['problem']}; {remedy}", ExitCode.OUTCOME_UNKNOWN)
+            message = (
+                f"the agent of {unit} cannot see this request until {node} has recovered:"
+                f" {member['problem']}. Run `raftctl doctor` for advice. If `raftctl units` lists a"
+                f" standby, you can also run `systemctl restart {quote(agent_of(unit))}` on {node},"
+                f" which interrupts {unit} and makes it fail over"
+            )
+            raise Failure(message, ExitCode.OUTCOME_UNKNOWN)

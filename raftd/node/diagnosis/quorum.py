@@ -61,7 +61,7 @@ def _isolated(facts: ClusterFacts, reason: str) -> Finding:
             cause = f"{reason}. {member.name} at {trouble}; {remedy.advice}"
             return finding("no-quorum", CLUSTER, cause, remedy.command, remedy.on)
     cause = (
-        f"{reason}. If the other nodes are running, a firewall or a network partition may have"
-        f" isolated {asked}"
+        f"{reason}. First check whether the other nodes are running. If they are, a firewall or a"
+        f" network partition may have isolated {asked}"
     )
     return finding("no-quorum", CLUSTER, cause, "ip route", asked)

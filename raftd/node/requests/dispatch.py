@@ -72,7 +72,7 @@ class Dispatcher:
         if _is_always_admitted(message):
             return self._dispatch(sender, message)
         if self._waiting >= MAX_WAITING:
-            return Future.failed(Busy("too many requests from other nodes; try again later"))
+            return Future.failed(Busy("too many requests from other nodes"))
         response: Future[Any] = Future()
         handled = self._dispatch(sender, message)
         self._waiting += 1

@@ -65,9 +65,7 @@ class Reads:
         """Query the state machine. A `stale` read contacts no other node. May fail with NoQuorum,
         Busy, Refused."""
         if len(self.waiting) >= MAX_WAITING and reader.lane is Lane.CLIENTS:
-            return Future.failed(
-                Busy(f"{len(self.waiting)} reads are already waiting; try again later")
-            )
+            return Future.failed(Busy(f"{len(self.waiting)} reads are already waiting"))
         read = Read(query, self._scheduler.now + timeout, stale, reader)
         self.waiting[read] = None
         self._sweep.watch()
@@ -111,9 +109,9 @@ class Reads:
             error: Exception
             if read.index > applied:
                 why = f"this node is behind: it has applied entry {applied}, and needs {read.index}"
-                error = Busy(f"{why}; try again later")
+                error = Busy(why)
             elif read.stale or read.index:
-                error = Busy("this node did not finish the query in time; try again later")
+                error = Busy("this node did not finish the query in time")
             elif leader is None:
                 error = NoQuorum(NO_LEADER)
             else:

@@ -41,7 +41,7 @@ from raftd.state_machine.state_machine import ID_BYTES, Command, encode_command
 from raftd.wire.client_messages import MAX_FORWARDED
 
 LATE = "timed out waiting for a majority of the voters"
-OVERLOAD = "too many earlier writes are waiting for a majority (uncommitted_bytes); try again later"
+OVERLOAD = "too many earlier writes are waiting for a majority (uncommitted_bytes)"
 
 
 class Writes:
@@ -158,7 +158,7 @@ class Writes:
         try:
             _, term = self._raft.propose([write.payload for write in writes.values()])
         except algorithm.Busy as error:
-            _fail_all(writes, Busy(f"{error}; try again later"))
+            _fail_all(writes, Busy(str(error)))
         else:
             self._expect(writes, term)
 

@@ -192,7 +192,10 @@ def test_explain_reports_that_its_records_may_be_outdated(raftctl, fake_node, cl
     fake_node.answers.update(GetEvents={"records": []}, History={"events": [], "more": False})
     assert "whether it still runs on node1" in raftctl("explain", "app").text
     cluster.status |= {"writable": False, "reason": "no quorum"}
-    assert "whether this is still current" in raftctl("explain", "app").text
+    explanation = raftctl("explain", "app").text
+    assert "whether this is still current" in explanation
+    assert "app.service may be down: it was last recorded as running on node1" in explanation
+    assert "(as last recorded)" in explanation
 
 
 def test_a_move_waits_for_the_lease_of_a_dead_holder(raftctl, fake_node, cluster):

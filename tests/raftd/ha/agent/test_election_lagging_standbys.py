@@ -6,6 +6,7 @@ from errno import ENOSPC
 
 import pytest
 
+from raftd.ha.agent.states import State
 from raftd.storage.disk import DiskFull
 from tests.raftd.ha.agent.elections import World, make_world
 from tests.raftd.ha.agent.steps import move_request, running_world, seconds_until
@@ -17,8 +18,8 @@ pytestmark = pytest.mark.long
 __all__ = ["make_world", "running_world"]
 
 
-def fill_disk(world: World):
-    host = world.nodes.cluster["node2"]
+def fill_disk(world: World, name: str = "node2"):
+    host = world.nodes.cluster[name]
     return failing(host, DiskFull("write", host.directory, ENOSPC))
 
 
@@ -71,3 +72,14 @@ def test_a_planned_move_skips_the_standby_until_it_has_recovered(
 
     repair()
     seconds_until(world, lambda: "node2" in world.states(), 40)
+
+
+def test_restarting_the_agent_moves_a_set_off_a_host_with_a_full_disk(world: World) -> None:
+    """`raftctl units move` suggests this restart."""
+    fill_disk(world, "node1")
+    world.put("key", "value")
+    world.run(8)
+    world["node1"].stop_elect()
+    seconds_until(world, lambda: world["node1"].agent.state is State.ENDED, 20)
+    world["node1"].elect()
+    seconds_until(world, lambda: world.running() == ["node2"], 15)
