@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 
 from raftctl.output import table
 from raftctl.output.printer import Printer
-from raftctl.output.status_view import span
 from raftctl.output.table import Cell, Column, Paint
 from raftd.ha.base import formats
 from raftd.ha.base.text import clean, columns, cut
@@ -155,7 +154,7 @@ def held(info: LogInfo) -> str:
 
 
 def information(info: LogInfo, width: int, paint: Paint) -> list[str]:
-    entries = span(info["first_index"], info["last_index"])
+    entries = formats.span(info["first_index"], info["last_index"])
     snapshot = f"up to {info['snapshot_index']} (term {info['snapshot_term']})"
     used, size = formats.size(info["used_bytes"]), formats.size(info["size_bytes"])
     files = len(info["segments"])
@@ -191,4 +190,4 @@ def _segment(segment: Segment) -> list[Cell]:
 def _range(first: int | None, last: int | None) -> str:
     if first is None or last is None:
         return "-"
-    return str(first) if first == last else span(first, last)
+    return str(first) if first == last else formats.span(first, last)

@@ -203,7 +203,7 @@ def _following(member: Member, status: Status) -> Row:
 def _log(member: Member) -> Row:
     first, last = member.get("first_index"), member.get("last_index")
     return [
-        Cell("-" if first is None or last is None else span(first, last)),
+        Cell("-" if first is None or last is None else formats.span(first, last)),
         Cell(_number(member.get("applied_index"))),
         Cell(_number(member.get("snapshot_index") or None)),
     ]
@@ -216,11 +216,6 @@ def _process(member: Member) -> Row:
         Cell("-" if uptime is None else formats.duration(uptime)),
         Cell(member.get("version") or "-"),
     ]
-
-
-def span(first: int, last: int) -> str:
-    """Format a range of log indexes, or return "empty" if it ends before it starts."""
-    return f"{first}-{last}" if first <= last else "empty"
 
 
 def _number(value: int | None) -> str:

@@ -316,7 +316,9 @@ def test_each_command_imports_only_what_it_needs(daemon: FakeDaemon, words: str)
     assert "raftd.ha.cluster.responses" not in imported
     ours = {name for name in imported if re.match(r"raftd\.(?!ha\b)", name)}
     parts = ("blocking", "connection", "deadline", "discovery", "errors", "protocol")
-    records = {"keys", "clocks", "reboots"} if words.startswith("status") else {"keys"}
+    records = {"keys"}
+    if words.startswith("status"):
+        records |= {"clocks", "reboots", "finding_codes"}
     assert ours - {"raftd.workloads", *(f"raftd.workloads.{each}" for each in records)} == {
         "raftd.client",
         "raftd.errors",

@@ -1,4 +1,4 @@
-"""Formats sizes, durations, times and users for display."""
+"""Formats sizes, durations, times, ranges and users for display."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import time
 
 from raftd.quantities import duration, size
 
-__all__ = ["duration", "moment", "size", "who"]
+__all__ = ["duration", "moment", "size", "span", "who"]
 
 _YEAR_9999_MS = 253_370_764_800_000
 
@@ -25,6 +25,11 @@ def moment(unix_ms: int, *, precise: bool = False) -> str:
 
 REMOTE_UID = 2**32 - 1
 """The uid recorded for all remote clients. No local user has it."""
+
+
+def span(first: int, last: int) -> str:
+    """Format a range of log indexes, or return "empty" if it ends before it starts."""
+    return f"{first}-{last}" if first <= last else "empty"
 
 
 def who(uid: int | None, node: str | None, client: str | None = None) -> str:
