@@ -37,6 +37,7 @@ def quoted_commands(package: str) -> Iterator[list[str]]:
 
 
 @pytest.mark.parametrize("package", ["raftd", "raftctl"])
+@pytest.mark.long
 def test_each_quoted_command_parses(package: str) -> None:
     commands = [words for words in quoted_commands(package) if words[0] in PROGRAMS]
     errors = []

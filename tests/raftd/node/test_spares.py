@@ -121,6 +121,7 @@ async def test_a_joint_configuration_needs_a_spare_in_each_half(tmp_path):
 
 
 @pytest.mark.parametrize("is_old", [False, True])
+@pytest.mark.long
 async def test_the_verdict_does_not_flap_under_load_and_leadership_transfers(tmp_path, is_old):
     async def write(host):
         while True:
