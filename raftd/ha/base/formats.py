@@ -11,6 +11,11 @@ __all__ = ["duration", "moment", "size", "span", "who"]
 _YEAR_9999_MS = 253_370_764_800_000
 
 
+def span(first: int, last: int) -> str:
+    """Format a range of log indexes, or return "empty" if it ends before it starts."""
+    return f"{first}-{last}" if first <= last else "empty"
+
+
 def moment(unix_ms: int, *, precise: bool = False) -> str:
     """Format a time as local ISO 8601 with its UTC offset, and with milliseconds if `precise`."""
     if not 0 <= unix_ms < _YEAR_9999_MS:
@@ -25,11 +30,6 @@ def moment(unix_ms: int, *, precise: bool = False) -> str:
 
 REMOTE_UID = 2**32 - 1
 """The uid recorded for all remote clients. No local user has it."""
-
-
-def span(first: int, last: int) -> str:
-    """Format a range of log indexes, or return "empty" if it ends before it starts."""
-    return f"{first}-{last}" if first <= last else "empty"
 
 
 def who(uid: int | None, node: str | None, client: str | None = None) -> str:

@@ -253,12 +253,17 @@ class Status:
         failures_tolerated = 0
         if writable and spares is not None:
             failures_tolerated = spares.failures_tolerated
+        leader_name = own.leader
+        restore_wait_ms = 0
+        if leader is not None:
+            leader_name = leader.name
+            restore_wait_ms = leader.restore_wait_ms
         return ClusterStatus(
             node=state.name,
             cluster_id=self._core.disk.identity.cluster_id.hex(),
             role=own.role,
             term=own.term,
-            leader=leader.name if leader is not None else own.leader,
+            leader=leader_name,
             leader_since_ms=(leader or own).leader_since_ms,
             writable=writable,
             reason=reason,
@@ -270,7 +275,7 @@ class Status:
             joint=configuration.is_joint,
             removed=state.is_removed,
             grace_ms=max(report.grace_ms for report in reports.values()),
-            restore_wait_ms=leader.restore_wait_ms if leader else 0,
+            restore_wait_ms=restore_wait_ms,
         )
 
     def _why_not(
