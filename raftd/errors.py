@@ -123,6 +123,10 @@ class Refused(CallFailed):
     code = Code.REFUSED
 
 
+class NoSpace(Refused):
+    """A put would take disk space that is reserved for deleting keys. Its code is `refused`."""
+
+
 class NotPermitted(CallFailed):
     """The caller does not have permission for this call."""
 

@@ -11,7 +11,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from raftd.api.metrics import requests
-from raftd.errors import CallFailed, Code
+from raftd.errors import CallFailed, Code, NoSpace
 
 log = logging.getLogger("raftd.etcd")
 
@@ -77,6 +77,7 @@ WRONG_PASSWORD = _etcd(Grpc.INVALID_ARGUMENT, "authentication failed, invalid us
 NO_LOGIN = _etcd(Grpc.INVALID_ARGUMENT, "user name is empty")
 INVALID_TOKEN = _etcd(Grpc.UNAUTHENTICATED, "invalid auth token")
 TOO_MANY_REQUESTS = _etcd(Grpc.RESOURCE_EXHAUSTED, "too many requests")
+NO_SPACE = _etcd(Grpc.RESOURCE_EXHAUSTED, "mvcc: database space exceeded")
 TTL_TOO_LARGE = _etcd(Grpc.OUT_OF_RANGE, "too large lease TTL")
 NO_LEADER = _etcd(Grpc.UNAVAILABLE, "no leader")
 TIMED_OUT = _etcd(Grpc.UNAVAILABLE, "request timed out")
@@ -118,6 +119,8 @@ def status_of(error: Exception) -> Status:
         return status_of(error.exceptions[0])
     if isinstance(error, Failure):
         return error.status
+    if isinstance(error, NoSpace):
+        return NO_SPACE
     if not isinstance(error, CallFailed):
         log.error("a call failed unexpectedly", exc_info=error)
         return Status(Grpc.UNAVAILABLE, "raftd: unexpected failure; see the node's log")

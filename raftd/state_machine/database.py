@@ -35,6 +35,7 @@ from raftd.state_machine.errors import (
     remove,
     sync,
 )
+from raftd.state_machine.state_machine import StateSize
 from raftd.state_machine.tables import Tables
 
 logger = logging.getLogger("raftd.state")
@@ -153,6 +154,27 @@ def checkpoint(path: Path) -> None:
     ):
         position(reader)  # the transaction begins with the first read
         _pragma(connection, "wal_checkpoint(PASSIVE)")
+
+
+def limit_wal(connection: sqlite3.Connection, max_bytes: int) -> None:
+    """Make the connection truncate the write-ahead log to `max_bytes` whenever it restarts it."""
+    _pragma(connection, f"journal_size_limit = {max_bytes}")
+
+
+def size(connection: sqlite3.Connection, path: Path) -> StateSize:
+    """Measure the database at `path`. Raises OSError, sqlite3.Error."""
+    with Transaction(connection, "DEFERRED"):
+        index, _ = position(connection)
+        page_bytes = int(_pragma(connection, "page_size") or 0)
+        total_bytes = page_bytes * int(_pragma(connection, "page_count") or 0)
+        free_bytes = page_bytes * int(_pragma(connection, "freelist_count") or 0)
+    return StateSize(
+        applied_index=index,
+        used_bytes=total_bytes - free_bytes,
+        free_bytes=free_bytes,
+        unwritten_bytes=max(0, total_bytes - path.stat().st_size),
+        wal_bytes=path.with_name(f"{path.name}-wal").stat().st_size,
+    )
 
 
 def check(connection: sqlite3.Connection) -> None:
@@ -305,7 +327,7 @@ def _tune(connection: sqlite3.Connection, durable: bool) -> None:
     if durable:
         _pragma(connection, "wal_autocheckpoint = 0")
     # A slow snapshot lets the write-ahead log grow; release that space afterwards.
-    _pragma(connection, f"journal_size_limit = {_WAL_LIMIT}")
+    limit_wal(connection, _WAL_LIMIT)
     # Debian's SQLite would write zeros over all free pages, and so each large value twice.
     _pragma(connection, "secure_delete = FAST")
     connection.execute(f"PRAGMA cache_size = {-_CACHE_KIB}")

@@ -21,7 +21,7 @@ from raftd.state_machine.content_hash import content_hash
 from raftd.state_machine.errors import CorruptState, OSErrors, StateError, discard, remove
 from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.state_machine.readers import Readers, first_answers
-from raftd.state_machine.state_machine import Committed
+from raftd.state_machine.state_machine import Committed, StateSize
 from raftd.state_machine.tables import Tables
 
 logger = logging.getLogger("raftd.state")
@@ -61,6 +61,7 @@ class SqliteState:
             remove(left_over)
         self._os_errors = OSErrors(self._path)
         self._durable = durable
+        self._max_checkpoint_bytes: int | None = None
         self._make_tables = tables
         self._tables = tables()
         self._replacing = threading.Lock()
@@ -177,9 +178,22 @@ class SqliteState:
             return first_answers(self._tables.query(cursor, each, index) for each in queries)
 
     def wants_checkpoint(self, phase: float = 0.0) -> bool:
-        lead = int(phase * CHECKPOINT_BYTES)
-        due = ((self._checkpointed_bytes + lead) // CHECKPOINT_BYTES + 1) * CHECKPOINT_BYTES
+        interval = self._checkpoint_bytes
+        lead = int(phase * interval)
+        due = ((self._checkpointed_bytes + lead) // interval + 1) * interval
         return self._syncing is not None and self._batches.logged_bytes + lead >= due
+
+    def limit_checkpoints(self, max_bytes: int) -> None:
+        self._max_checkpoint_bytes = max_bytes
+
+    @property
+    def _checkpoint_bytes(self) -> int:
+        return min(CHECKPOINT_BYTES, self._max_checkpoint_bytes or CHECKPOINT_BYTES)
+
+    def size(self) -> StateSize:
+        self._require_files()
+        with self._os_errors, self._readers.connection() as connection:
+            return database.size(connection, self._path)
 
     def checkpoint(self, alone: bool) -> None:
         if self._syncing is None:
@@ -191,6 +205,8 @@ class SqliteState:
                 self._checkpoint_most()
                 return
             database.checkpoint(self._path)
+            if self._checkpoint_bytes < CHECKPOINT_BYTES:
+                database.limit_wal(self._writer, self._checkpoint_bytes)
             # The first commit after a checkpoint restarts the write-ahead log, and syncs it. So
             # commit here, to keep that sync out of the event loop.
             self._batches.keep(self.context)

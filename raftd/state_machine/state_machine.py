@@ -70,6 +70,20 @@ class Committed(msgspec.Struct, frozen=True, gc=False):
     is_first_release: bool = False
 
 
+class StateSize(msgspec.Struct, frozen=True):
+    """The disk space of a state after the entry `applied_index`."""
+
+    applied_index: int
+    used_bytes: int
+    """The pages that have data. A snapshot is at most this large."""
+    free_bytes: int
+    """The pages that SQLite can reuse."""
+    unwritten_bytes: int
+    """How much the next checkpoint adds to the file."""
+    wal_bytes: int
+    """The size of SQLite's write-ahead log."""
+
+
 class StateMachine(Protocol):
     """The replicated state of one node. Any thread may call the methods.
 
@@ -163,6 +177,14 @@ class StateMachine(Protocol):
     def wants_checkpoint(self, phase: float = 0.0) -> bool:
         """Return whether enough was applied since the last `checkpoint` that another is due.
         `phase` moves all checkpoints earlier by that fraction of their interval."""
+        ...
+
+    def limit_checkpoints(self, max_bytes: int) -> None:
+        """Make a checkpoint due after at most `max_bytes` of changes. This does no I/O."""
+        ...
+
+    def size(self) -> StateSize:
+        """Measure the state's files, in any thread. Raises OSError."""
         ...
 
     def checkpoint(self, alone: bool) -> None:

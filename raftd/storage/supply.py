@@ -32,7 +32,7 @@ class SegmentSupply:
         self._files = files
         self._next = directory / "new.tmp"
         self._ahead = directory / "spare.tmp"
-        self._segment_bytes = segment_bytes
+        self.segment_bytes = segment_bytes
         self._small_bytes = max(segment_bytes // SMALL // SECTOR * SECTOR, MIN_SEGMENT)
         self._lock = threading.Lock()
         self._preparing = threading.Lock()
@@ -40,6 +40,8 @@ class SegmentSupply:
         """The size of the spare segment, or 0 if there is none."""
         self.is_short = False
         """Whether the last attempt to create a full-size segment ran out of space."""
+        self.conserves = False
+        """Whether the log should stay as short as possible, because the disk is nearly full."""
 
     def prepare_spare(self) -> None:
         """Create a spare segment, unless one exists or is being created. Raises DiskFull."""
@@ -48,7 +50,7 @@ class SegmentSupply:
         try:
             if not self.spare_bytes:
                 remove_if_exists(self._files, self._ahead)
-                size = self._make(self._ahead, self._segment_bytes, None, 0)
+                size = self._make(self._ahead, self.segment_bytes, None, 0)
                 with self._lock:
                     self.spare_bytes = size
         finally:
@@ -64,7 +66,7 @@ class SegmentSupply:
             if self.spare_bytes and self._files.size(self._ahead) != self.spare_bytes:
                 self.spare_bytes = 0  # somebody has deleted or truncated it
             spare = self.spare_bytes
-            use_spare = 0 < spare >= least and header.size == self._segment_bytes
+            use_spare = 0 < spare >= least and header.size == self.segment_bytes
             if use_spare:
                 self._files.rename(self._ahead, self._next)
                 self.spare_bytes = 0
@@ -93,7 +95,7 @@ class SegmentSupply:
             if not least <= small < size:
                 raise
             return self._make(path, small, header and replace(header, size=small), least)
-        self.is_short = size < self._segment_bytes
+        self.is_short = size < self.segment_bytes
         return size
 
     @contextmanager

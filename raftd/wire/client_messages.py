@@ -46,6 +46,9 @@ class ForwardResponse(msgspec.Struct, frozen=True, tag="forward!", omit_defaults
 
     results: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MAX_FORWARDED)]
     promise: Counter = 0
+    no_space: Annotated[tuple[Counter, ...], msgspec.Meta(max_length=MAX_FORWARDED)] = ()
+    """The positions of the commands that were refused for lack of space, and are not in the log.
+    0.6.0 ignores this field, so their results are refusals too."""
 
 
 class ReadIndexRequest(msgspec.Struct, frozen=True, tag="read?", omit_defaults=True):
@@ -180,7 +183,7 @@ HandoverResult = Literal["yes", "no", "held"]
 
 class ReportRequest(msgspec.Struct, frozen=True, tag="report?", omit_defaults=True):
     """Ask a node for a report about itself, or for its `events`. raftd 0.1 ignores all fields,
-    0.3.0 those after `events`, and 0.6.0 `handover`."""
+    0.3.0 those after `events`, and 0.6.0 `handover` and `room`."""
 
     vitals: bool = False
     events: bool = False
@@ -191,6 +194,23 @@ class ReportRequest(msgspec.Struct, frozen=True, tag="report?", omit_defaults=Tr
     is_slow: bool = False
     """Set by a follower whose leader responds or commits slowly."""
     handover: Handover | None = None
+    room: bool = False
+    """Asks for the node's `Room` instead of its report."""
+
+
+RoomBytes = Annotated[int, msgspec.Meta(ge=-(2**63), le=2**63 - 1)]
+
+
+class Room(msgspec.Struct, frozen=True):
+    """A node's disk space for each kind of put (raftd.node.space). It may be negative."""
+
+    applied_index: Counter
+    """The last entry that the measurement includes."""
+    put_bytes: RoomBytes
+    leased_bytes: RoomBytes
+    lock_bytes: RoomBytes
+    margin_bytes: Counter
+    is_tight: bool
 
 
 class ReportResponse(msgspec.Struct, frozen=True, tag="report!", omit_defaults=True):
@@ -199,6 +219,8 @@ class ReportResponse(msgspec.Struct, frozen=True, tag="report!", omit_defaults=T
     report: bytes
     events: bytes = b""
     handover: HandoverResult = "no"
+    room: Room | None = None
+    """None if it is unknown, or was not requested."""
 
 
 class FetchRequest(msgspec.Struct, frozen=True, tag="fetch?"):

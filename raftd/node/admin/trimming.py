@@ -2,7 +2,7 @@
 
 The command is in the log, so all nodes delete the same versions. Each command deletes only a few,
 and pauses between commands leave time for clients. The pauses shrink if the history grows faster
-than it is trimmed.
+than it is trimmed. While disk space is tight, only the last GRACE_S seconds of history are kept.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from raftd.errors import CallFailed
 from raftd.node.core import Core
 from raftd.node.requests.reads import Reads
 from raftd.node.requests.writes import Writes
+from raftd.node.space.guard import SpaceGuard
 from raftd.raft.state import Role
 from raftd.state_machine.kv.commands import Trim, encode
 from raftd.state_machine.kv.queries import Extent, Span, decode_answer
@@ -60,13 +61,14 @@ class _Part(msgspec.Struct, frozen=True, gc=False):
 class Trimming:
     """Trims the history while this node is the leader."""
 
-    def __init__(self, core: Core, reads: Reads, writes: Writes) -> None:
+    def __init__(self, core: Core, reads: Reads, writes: Writes, space: SpaceGuard) -> None:
         settings = core.settings
         self._state = core.state
         self._machine = core.machine
         self._clock = core.clock
         self._reads = reads
         self._writes = writes
+        self._space = space
         self._max_bytes = settings.history_bytes
         self._longest_ms = int(settings.history_age * 1000)
         self._step = self._max_bytes // _STEPS, self._longest_ms // _STEPS
@@ -107,7 +109,9 @@ class Trimming:
 
     async def _measure(self) -> None:
         """Add new history to `_parts`. The last part is measured again: it may have grown."""
-        known = self._parts.pop() if self._parts else None
+        # A part that keeps growing stays fresh, and would keep its space.
+        may_grow = self._parts and not self._space.wants_trimming
+        known = self._parts.pop() if may_grow else None
         if known:
             self._written, self._retained = known.written, known.retained
         while True:
@@ -137,6 +141,7 @@ class Trimming:
         counts only as far as a majority's clocks agree on it."""
         fresh = bisect(self._parts, trio.current_time() - GRACE_S, key=lambda p: p.measured_at)
         now, reached = self._clock.now(), self._clock.reached()
+        needs_space = self._space.wants_trimming
         for number, part in enumerate(self._parts):
             extent = part.extent
             written, retained = self._sizes_from(max(number, fresh))
@@ -146,6 +151,7 @@ class Trimming:
             factor = RECENT_FACTOR if is_recent else 1
             is_spared = number >= fresh and part is self._parts[-1]
             is_large = left > factor * self._max_bytes and not is_spared
-            if not (is_large or age_ms > self._longest_ms):
+            gives_way = needs_space and number < fresh
+            if not (is_large or gives_way or age_ms > self._longest_ms):
                 return
             yield extent.last

@@ -14,11 +14,12 @@ from functools import partial
 from itertools import count
 from typing import Protocol
 
-from raftd.errors import NoQuorum, OutcomeUnknown
+from raftd.errors import NoQuorum, NoSpace, OutcomeUnknown
 from raftd.node.applying.proposal import Proposal
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
 from raftd.node.requests.peer_calls import ask
+from raftd.node.space.guard import REFUSAL
 from raftd.raft import overlap
 from raftd.scheduler.future import Future
 from raftd.wire.client_messages import ForwardRequest, ForwardResponse
@@ -165,6 +166,11 @@ class ForwardBatches:
             return
         if batch.promise is _CommitPromise.GIVEN_UP:
             self._slow_until = self._scheduler.now + SLOW_TIME
+        if response.no_space:
+            positions = set(response.no_space)
+            numbered = enumerate(batch.writes.items())
+            refused = dict(item for position, item in numbered if position in positions)
+            self._owner.failed(refused, NoSpace(REFUSAL))
         self._owner.done(batch.writes, response.results)
 
     def _schedule_poll(self) -> None:

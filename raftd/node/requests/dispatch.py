@@ -17,6 +17,7 @@ from raftd.node.requests.leases import Leases
 from raftd.node.requests.reads import Reads
 from raftd.node.sessions.handovers import Handovers
 from raftd.node.sessions.renewals import Renewals
+from raftd.node.space.guard import SpaceGuard
 from raftd.scheduler.future import Future
 from raftd.wire.client_messages import (
     AgeRequest,
@@ -52,6 +53,7 @@ class Dispatcher:
         reseeding: Reseeding,
         events: Gathering,
         handovers: Handovers,
+        space: SpaceGuard,
     ) -> None:
         self._forwarding = forwarding
         self._reads = reads
@@ -64,6 +66,7 @@ class Dispatcher:
         self._reseeding = reseeding
         self._events = events
         self._handovers = handovers
+        self._space = space
         self._waiting = 0
 
     def answer(self, sender: str, message: ClientMessage) -> Future[Any]:
@@ -113,6 +116,8 @@ class Dispatcher:
     def _report(self, sender: str, request: ReportRequest) -> Future[ReportResponse]:
         if request.handover is not None:
             return self._handovers.handle(sender, request.handover)
+        if request.room:
+            return self._space.handle_report()
         if request.is_slow:
             self._degradation.suspect(sender)
         return self._events.handle() if request.events else self._status.handle_report(request)

@@ -3,6 +3,8 @@
 A node that gets no response resends its batch. No command may enter the log twice, so the leader
 accepts a batch only in the term given in it, and remembers the last batches of each node. They
 enter the log in the order of their numbers: one that overtakes its predecessor waits for it.
+
+Puts for which there is no disk space stay out of the log, and the rest of their batch enters it.
 """
 
 from __future__ import annotations
@@ -10,15 +12,17 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sequence
 
-from raftd.errors import Busy, NoQuorum, OutcomeUnknown, Refused
+from raftd.errors import Busy, Code, NoQuorum, OutcomeUnknown, Refused
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.node.requests.entry_size import EntrySize
+from raftd.node.space.guard import REFUSAL, SpaceGuard, Unmeasured
 from raftd.raft import overlap
 from raftd.raft import raft as algorithm
 from raftd.raft.log import Entry
 from raftd.raft.state import LEADER
 from raftd.scheduler.future import Future
+from raftd.state_machine.kv.commands import Declined, encode
 from raftd.state_machine.replay import is_known
 from raftd.wire.client_messages import ForwardRequest, ForwardResponse
 
@@ -26,18 +30,32 @@ Answer = Future[ForwardResponse | None]
 
 REORDER_TIMEOUT = 0.05
 """Seconds for which a batch waits for its predecessor."""
+_NO_SPACE = encode(Declined(REFUSAL, Code.REFUSED))
 
 
 class _Batch:
     """A batch in this leader's log, from index `first` on."""
 
-    __slots__ = ("answer", "count", "first", "is_promise_due", "number", "results", "sender")
+    __slots__ = (
+        "answer",
+        "count",
+        "first",
+        "is_promise_due",
+        "number",
+        "refused",
+        "results",
+        "sender",
+    )
 
-    def __init__(self, sender: str, request: ForwardRequest, first: int) -> None:
+    def __init__(
+        self, sender: str, request: ForwardRequest, first: int, refused: tuple[int, ...]
+    ) -> None:
         self.sender = sender
         self.number = request.number
         self.first = first
-        self.count = len(request.commands)
+        self.refused = refused
+        """The positions of the request's commands that are not in the log, in ascending order."""
+        self.count = len(request.commands) - len(refused)
         self.results: list[bytes] = []
         self.is_promise_due = False
         self.answer: Answer = Future()
@@ -53,7 +71,14 @@ class _Batch:
         start = self.first + done - entries[0].index
         self.results += results[start : start + self.count - done]
         if self.is_applied:
-            self.answer.set(ForwardResponse(tuple(self.results)))
+            self.answer.set(self.response())
+
+    def response(self) -> ForwardResponse:
+        """Return a result for each command of the request. The batch must be applied."""
+        results = self.results.copy()
+        for position in self.refused:
+            results.insert(position, _NO_SPACE)
+        return ForwardResponse(tuple(results), no_space=self.refused)
 
     def dismiss(self) -> None:
         """Fail the request, because its sender no longer waits for it. If this leader applies
@@ -65,7 +90,7 @@ class _Batch:
         """Return the response to a repeated request. The earlier response was lost, or was a
         promise that the sender cannot use."""
         if self.is_applied:
-            return Future.done(ForwardResponse(tuple(self.results)))
+            return Future.done(self.response())
         self.answer.set(None)
         self.answer, self.is_promise_due = Future(), False
         return self.answer
@@ -84,10 +109,11 @@ class _Sender:
 
 
 class Forwarding:
-    def __init__(self, core: Core, applier: Applier) -> None:
+    def __init__(self, core: Core, applier: Applier, space: SpaceGuard) -> None:
         self._raft = core.raft
         self._state = core.state
         self._scheduler = core.scheduler
+        self._space = space
         self._size = EntrySize(core)
         self._machine = core.machine
         self._term = 0
@@ -147,17 +173,33 @@ class Forwarding:
         if not all(is_known(self._machine, payload) for payload in request.commands):
             return Future.failed(Refused("the leader does not know the format of this command"))
         try:
-            first, _ = self._raft.propose(request.commands)
+            batch = self._propose(name, request)
         except algorithm.Busy as error:
             return Future.failed(Busy(str(error)))
-        batch = _Batch(name, request, first)
-        batch.is_promise_due = request.wants_promise and self._raft.expect_promise(name)
+        except Unmeasured:  # the sender repeats the batch
+            return Future.failed(NoQuorum("the leader is measuring the voters' disk space"))
+        # A promise has no results, so it cannot report a refusal.
+        wants_promise = request.wants_promise and not batch.refused
+        batch.is_promise_due = wants_promise and self._raft.expect_promise(name)
         sender.number = request.number
         if len(sender.recent) == sender.recent.maxlen:
             sender.recent[0].dismiss()
         sender.recent.append(batch)
-        self._open.append(batch)
+        if batch.is_applied:  # all its commands were refused
+            batch.answer.set(batch.response())
+        else:
+            self._open.append(batch)
         return batch.answer
+
+    def _propose(self, name: str, request: ForwardRequest) -> _Batch:
+        """Append the commands for which there is disk space. Raises algorithm.Busy, Unmeasured."""
+        commands = request.commands
+        refused = self._space.screen(commands)
+        if refused:
+            omitted = set(refused)
+            commands = tuple(each for at, each in enumerate(commands) if at not in omitted)
+        first = self._raft.propose(commands)[0] if commands else 0
+        return _Batch(name, request, first, refused)
 
     def saved(self) -> None:
         """Send the promises that are due, now that this node has saved more of its log."""

@@ -23,7 +23,7 @@ from itertools import count
 
 import trio
 
-from raftd.errors import Busy, NoQuorum, OutcomeUnknown, TooLarge
+from raftd.errors import Busy, NoQuorum, NoSpace, OutcomeUnknown, TooLarge
 from raftd.node.applying.applier import Applier
 from raftd.node.applying.proposal import Proposal
 from raftd.node.core import Core
@@ -31,6 +31,7 @@ from raftd.node.peers.peers import Peers
 from raftd.node.requests.batches import RETRY_INTERVAL, Batch, ForwardBatches
 from raftd.node.requests.entry_size import EntrySize
 from raftd.node.requests.peer_calls import NO_LEADER
+from raftd.node.space.guard import REFUSAL, SpaceGuard, Unmeasured
 from raftd.raft import raft as algorithm
 from raftd.raft.log import Entry
 from raftd.raft.state import LEADER
@@ -45,13 +46,14 @@ OVERLOAD = "too many earlier writes are waiting for a majority (uncommitted_byte
 
 
 class Writes:
-    def __init__(self, core: Core, applier: Applier, peers: Peers) -> None:
+    def __init__(self, core: Core, applier: Applier, peers: Peers, space: SpaceGuard) -> None:
         self._raft = core.raft
         self._state = core.state
         self._scheduler = core.scheduler
         self._machine = core.machine
         self._health = core.health
         self._observe_latency = core.timings.commit.observe
+        self._space = space
         self._size = EntrySize(core)
         self._forward_bytes = core.settings.raft.max_append_bytes
         """The size limit for one message to the leader."""
@@ -67,7 +69,7 @@ class Writes:
         self._batches = ForwardBatches(core, peers, self)
         self._queue: Batch = {}
         self._pauses = False
-        """Whether the leader has just refused a batch."""
+        """Whether the leader has just refused a batch, or disk space must first be measured."""
         self._sent: Batch = {}
         """Writes that may be in the log."""
         self._sent_term = 0
@@ -150,11 +152,36 @@ class Writes:
             return NO_LEADER
         return f"{leader}, the leader, did not accept the command in time"
 
+    def _screen(self, writes: Batch) -> bool:
+        """Fail and remove the puts for which there is no disk space. Returns whether to go on with
+        the other writes. If the space must first be measured, all return to the queue."""
+        try:
+            refused = self._space.screen([write.payload for write in writes.values()])
+        except Unmeasured:
+            self._pause(writes)
+            return False
+        if not refused:
+            return True
+        ids = list(writes)
+        for position in refused:
+            writes.pop(ids[position]).fail(NoSpace(REFUSAL))
+        if self._queue:
+            self._scheduler.soon(self._submit)
+        return bool(writes)
+
+    def _pause(self, writes: Batch) -> None:
+        """Put the writes at the front of the queue, and submit nothing for a moment."""
+        self._queue = writes | self._queue
+        self._pauses = True
+        self._scheduler.at(trio.current_time() + RETRY_INTERVAL, self.leader_changed)
+
     # ---- on the leader
 
     def _append(self) -> None:
         writes = {each: write for each, write in self._queue.items() if not write.abandoned}
         self._queue.clear()
+        if not self._screen(writes):
+            return
         try:
             _, term = self._raft.propose([write.payload for write in writes.values()])
         except algorithm.Busy as error:
@@ -168,7 +195,8 @@ class Writes:
         """Send as many commands as fit into one message."""
         if not self._batches.has_room(len(self._sent) + len(self._queue)):
             return
-        if batch := self._take():
+        batch = self._take()
+        if batch and self._screen(batch):
             self._expect(batch, self._state.current_term)
             self._batches.send(leader, batch)
 
@@ -204,9 +232,7 @@ class Writes:
         self._scheduler.soon(self._submit)
 
     def requeue(self, writes: Batch) -> None:
-        self._queue = self._withdraw(writes) | self._queue
-        self._pauses = True
-        self._scheduler.at(trio.current_time() + RETRY_INTERVAL, self.leader_changed)
+        self._pause(self._withdraw(writes))
 
     def _withdraw(self, writes: Batch) -> Batch:
         return {each: self._sent.pop(each) for each in writes if each in self._sent}

@@ -1,0 +1,77 @@
+"""`demand_of` returns how much room a command may take, and which limit applies to it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from enum import IntEnum
+from typing import NamedTuple
+
+from raftd.node.space.reserve import COPIES
+from raftd.state_machine import state_machine
+from raftd.state_machine.database import PAGE_BYTES
+from raftd.state_machine.kv import commands
+from raftd.state_machine.kv.commands import Assign, BaseCommand, Put, Transaction, Txn
+from raftd.state_machine.kv.intervals import HIDDEN
+
+SMALL_WRITE_BYTES = 8 << 10
+"""The most bytes of keys and values in a write that may use the reserve."""
+MAX_COST_PER_BYTE = 24 * COPIES
+"""No command costs more than its encoded size times this. The worst case is a transaction with
+many very short keys."""
+_ROW_BYTES = 100
+"""The size of a key's rows, without the key and its value."""
+_INLINE_KEY_BYTES = 450
+"""SQLite gives a longer key a page of its own in each index."""
+
+
+class Tier(IntEnum):
+    """The kinds of puts. Each may use more of the reserve than the previous one."""
+
+    PUT = 0
+    LEASED = 1
+    LOCK = 2
+
+
+class Demand(NamedTuple):
+    tier: Tier
+    cost_bytes: int
+
+
+def demand_of(payload: bytes) -> Demand | None:
+    """Return the demand of a COMMAND entry, or None if it puts no key outside raftd/.
+
+    Both branches of a transaction count, because the state that decides between them does not exist
+    yet."""
+    try:
+        command = commands.decode_command(state_machine.decode_command(payload).body)
+    except (ValueError, RecursionError):
+        return None  # it is not a command of the key-value store
+    puts = [put for put in _puts_in(commands.unwrapped(command)) if not put.key.startswith(HIDDEN)]
+    if not puts:
+        return None
+    cost_bytes = COPIES * sum(map(_stored_bytes, puts))
+    if sum(len(put.key) + len(put.value) for put in puts) > SMALL_WRITE_BYTES:
+        return Demand(Tier.PUT, cost_bytes)
+    return Demand(min(map(_tier_of, puts)), cost_bytes)
+
+
+def _puts_in(command: BaseCommand) -> Iterator[Put | Assign]:
+    if isinstance(command, Put | Assign):
+        yield command
+    elif isinstance(command, Txn | Transaction):
+        for operation in (*command.then, *command.otherwise):
+            yield from _puts_in(operation)
+
+
+def _stored_bytes(put: Put | Assign) -> int:
+    size = _ROW_BYTES + 2 * len(put.key) + len(put.value)
+    if len(put.key) > _INLINE_KEY_BYTES:
+        size += PAGE_BYTES
+    return size
+
+
+def _tier_of(put: Put | Assign) -> Tier:
+    if not put.lease:
+        return Tier.PUT
+    is_claim = put.key.endswith(b"/%x" % put.lease)  # see raftd.state_machine.kv.locks
+    return Tier.LOCK if is_claim else Tier.LEASED

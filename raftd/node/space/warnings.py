@@ -1,0 +1,76 @@
+"""`SpaceWarnings` reports that puts are refused (`store-full`), or soon will be (`disk-low`)."""
+
+from __future__ import annotations
+
+import math
+import shlex
+import sqlite3
+from collections.abc import Iterator
+from contextlib import closing
+
+import trio
+
+from raftd.findings import CLUSTER, Fact
+from raftd.node.core import Core
+from raftd.node.diagnosis.host import show_space
+from raftd.node.space.gauge import TIMEOUT_S, Gauge
+from raftd.node.space.guard import SpaceGuard
+from raftd.state_machine.kv.growth import growing_prefix
+
+_SEARCH_INTERVAL_S = 5.0
+_TIGHT = (
+    "the disk has little space beyond the reserve for deleting keys; without a majority that has"
+    " more, the cluster trims its history early and then refuses puts"
+)
+
+
+class SpaceWarnings:
+    def __init__(self, core: Core, gauge: Gauge, guard: SpaceGuard) -> None:
+        self._core = core
+        self._gauge = gauge
+        self._guard = guard
+        self._prefix = ""
+        """The prefix of most of the newest data, or "" if there is none or it is unknown."""
+        self._next_search_at = -math.inf
+
+    async def refresh(self, _is_local: bool) -> None:
+        with trio.move_on_after(TIMEOUT_S):
+            if self._guard.is_refusing and trio.current_time() >= self._next_search_at:
+                self._next_search_at = math.inf
+                await self._core.scheduler.in_task(self._search)
+            await self._gauge.measure()
+
+    async def _search(self) -> None:
+        self._prefix = await self._core.scheduler.in_thread(self._find_prefix)
+        self._next_search_at = trio.current_time() + _SEARCH_INTERVAL_S
+
+    def _find_prefix(self) -> str:
+        try:
+            with closing(self._core.machine.reader()) as connection:
+                return growing_prefix(connection)
+        except (OSError, sqlite3.Error):
+            return ""
+
+    def facts(self) -> Iterator[Fact]:
+        room = self._gauge.room
+        if self._guard.is_refusing:
+            yield self._store_full()
+        elif room is not None and room.is_tight:
+            yield Fact("disk-low", _TIGHT, show_space(self._core.disk.path))
+
+    def _store_full(self) -> Fact:
+        cause = (
+            "clients' puts are refused, because no majority of the voters has disk space beyond the"
+            " reserve for deleting keys. "
+        )
+        command = "raftctl kv range --keys-only --limit 100"
+        if self._prefix:
+            prefix = shlex.quote(self._prefix)
+            cause += f"Most of the newest data is under {prefix}. "
+            command += f" -- {prefix}" if self._prefix.startswith("-") else f" {prefix}"
+        cause += (
+            "Stop the client that writes too much, and delete the keys that you do not need with"
+            " `raftctl kv delete --prefix PREFIX`, or free disk space. Puts then resume"
+            " automatically"
+        )
+        return Fact("store-full", cause, command, subject=CLUSTER)
