@@ -40,6 +40,7 @@ from raftd.node.core import NodeSettings
 from raftd.node.keys.keyring import KeyStore
 from raftd.node.node import Node
 from raftd.node.requests.dispatch import MAX_WAITING
+from raftd.node.space.gauge import measure_file_system
 from raftd.node.start import open_data
 from raftd.raft.configuration import Configuration
 from raftd.raft.state import Settings
@@ -165,6 +166,7 @@ async def _run(
             state_trace=_state_trace(config),
             network_facts=transport.facts,
             keys=keys,
+            meter=measure_file_system,
         )
         record.start(node)
         rehearsal = Rehearsal(config, node, store, transport)

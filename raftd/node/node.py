@@ -67,6 +67,9 @@ from raftd.node.saver import Saver
 from raftd.node.sessions.expiry import Expiry
 from raftd.node.sessions.handovers import Handovers
 from raftd.node.sessions.renewals import Renewals
+from raftd.node.space.gauge import Gauge, Meter
+from raftd.node.space.guard import SpaceGuard
+from raftd.node.space.warnings import SpaceWarnings
 from raftd.raft.changes import Change
 from raftd.raft.log import EntryType
 from raftd.raft.raft import Raft
@@ -101,12 +104,13 @@ class Node:
         state_trace: Sink | None = None,
         network_facts: Facts = tuple,
         keys: KeyStore | None = None,
+        meter: Meter | None = None,
     ) -> None:
         """Create the components of the node.
 
         `addresses` of members are used until the first membership change. The algorithm's events
         go to `state_trace`, if given. `network_facts` reports the network's problems.
-        `keys` must already be loaded."""
+        `keys` must already be loaded. Without a `meter`, the free disk space is unknown."""
         self.name = disk.identity.name
         self._network = network
         clock = Clock(wall_clock)
@@ -137,7 +141,9 @@ class Node:
         self.snapshots = Snapshots(core, self.applier)
         self.saver = Saver(core, self.snapshots)
 
-        self.writes = Writes(core, self.applier, self.peers)
+        gauge = Gauge(core, self.snapshots, meter)
+        self.space = SpaceGuard(core, self.peers, gauge)
+        self.writes = Writes(core, self.applier, self.peers, self.space)
         self.reads = Reads(core, self.applier, self.peers)
         self.renewals = Renewals(core, self.applier, self.reads, self.peers, self.lag)
         self.leases = Leases(core, self.applier, self.reads, self.writes, self.peers, self.renewals)
@@ -158,14 +164,16 @@ class Node:
         self.keys = Keys(core, network, self.peers, self.members, self.shared_settings())
         for facts in (network_facts, self.keys.facts, self.peers.facts):
             examination.add_source(facts)
+        space_warnings = SpaceWarnings(core, gauge, self.space)
+        examination.add_source(space_warnings.facts, space_warnings.refresh)
         self.degradation = Degradation(core, self.peers, self.lag)
         self.leadership = Leadership(core, self.peers, self.lag, self.leases)
         self.history = History(core, self.applier, self.snapshots)
         self.reseeding = Reseeding(core, self.peers, self.applier, self.snapshots, self.history)
         self._checks = Checks(core, self.peers, self.status_view)
-        self._trimming = Trimming(core, self.reads, self.writes)
+        self._trimming = Trimming(core, self.reads, self.writes, self.space)
 
-        forwarding = Forwarding(core, self.applier)
+        forwarding = Forwarding(core, self.applier, self.space)
         answers = Dispatcher(
             forwarding,
             self.reads,
@@ -178,6 +186,7 @@ class Node:
             self.reseeding,
             self._events,
             self.handovers,
+            self.space,
         )
         self.exchange = Exchange(core, self.peers, self.snapshots, answers)
         self._loop = Loop(
@@ -217,6 +226,8 @@ class Node:
                 self.keys,
             ):
                 nursery.start_soon(part.run)
+            if self.space.is_enabled:
+                nursery.start_soon(self.space.run)
             nursery.start_soon(compare_clocks, self.core, self.peers)
             # A node that others can reach may be a clone, or an old copy from before the cluster
             # grew. The other members need the election timeout to tell it so.

@@ -53,6 +53,7 @@ from raftd.storage.files import REAL_FILES, Files, RealFiles
 from raftd.storage.opening import LastApplied, Opened, no_snapshot, open_directory
 from raftd.storage.segment import MAX_SEGMENT, MIN_SEGMENT, SECTOR
 from raftd.storage.snapshots import SnapshotReader
+from raftd.storage.supply import SegmentSupply
 from raftd.storage.wal import SegmentInfo
 
 __all__ = [
@@ -201,6 +202,11 @@ class Disk:
     def is_short(self) -> bool:
         """Whether disk space is so low that a snapshot should be taken now to free log segments."""
         return self._wal.is_short
+
+    @property
+    def supply(self) -> SegmentSupply:
+        """The source of the log's new segments."""
+        return self._wal.supply
 
     @property
     def spare_wanted(self) -> bool:

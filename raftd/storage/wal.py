@@ -102,8 +102,12 @@ class Wal:
 
     @property
     def is_short(self) -> bool:
-        """Whether the disk had no space for a whole segment, and older ones could be deleted."""
-        return self._supply.is_short and len(self._segments) > 1
+        """Whether the disk is nearly full, and older segments could be deleted."""
+        return (self._supply.is_short or self._supply.conserves) and len(self._segments) > 1
+
+    @property
+    def supply(self) -> SegmentSupply:
+        return self._supply
 
     @property
     def spare_wanted(self) -> bool:
