@@ -39,6 +39,8 @@ class LogView(Protocol):
 
     def slice(self, first: int, max_bytes: int) -> tuple[Entry, ...] | None: ...
 
+    def bytes_above(self, index: int) -> int: ...
+
 
 class View(Protocol):
     """The fields are explained in `raft.state.State`."""
