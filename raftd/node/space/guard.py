@@ -53,7 +53,7 @@ class SpaceGuard:
         """Whether to call `run`. Otherwise all room is unknown, and every put is admitted."""
         self._term = -1
         """The term to which the ledger and all fields below belong."""
-        self.ledger = Ledger(0)
+        self.ledger = Ledger()
         self._levels = [Level(UNLIMITED, UNLIMITED)] * len(Tier)
         self._ample_until = 0
         """While the ledger's sum stays below this, commands need not be decoded."""
@@ -126,14 +126,14 @@ class SpaceGuard:
     def _note_refusal(self, tier: Tier, left_bytes: int) -> None:
         """Refuse all ordinary puts from now on, unless the refused one was merely very large."""
         margin_bytes = self.ledger.margin_bytes
-        if tier is Tier.PUT and left_bytes < margin_bytes:
+        if tier is Tier.PUT and left_bytes < 2 * margin_bytes:
             self._resume_above = max(0, left_bytes) + margin_bytes // 8
             self._decide()
 
     def _begin_term(self) -> None:
         state = self._state
         self._term = state.current_term
-        self.ledger = Ledger(state.log.last_index)
+        self.ledger = Ledger(state.log.last_index, MAX_COST_PER_BYTE * self._unmeasured_bytes())
         self._resume_above = 0
         self._is_leader_unguarded = False
         self._heard_at = {}
@@ -141,6 +141,13 @@ class SpaceGuard:
             self.ledger.guess(name, self._gauge.room)
         self._decide()
         self._hurry.set()
+
+    def _unmeasured_bytes(self) -> int:
+        """Return the size of the entries since this node's last measurement."""
+        room = self._gauge.room
+        if room is None or room.applied_index >= self._state.log.last_index:
+            return 0
+        return self._state.log.bytes_above(room.applied_index)
 
     def _decide(self) -> None:
         """Update the limits from the ledger."""

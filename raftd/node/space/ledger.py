@@ -48,9 +48,10 @@ class Level(NamedTuple):
 class Ledger:
     """The accounts of one term. It performs no I/O."""
 
-    def __init__(self, last_index: int) -> None:
-        self.spent_bytes = 0
-        self._marks = deque([_Mark(last_index, 0)], maxlen=_MARKS)
+    def __init__(self, last_index: int = 0, spent_bytes: int = 0) -> None:
+        """`spent_bytes` is the cost of the entries up to `last_index` that are not measured yet."""
+        self.spent_bytes = spent_bytes
+        self._marks = deque([_Mark(0, 0), _Mark(last_index, spent_bytes)], maxlen=_MARKS)
         self._accounts: dict[str, _Account] = {}
 
     def mark(self, last_index: int) -> None:
@@ -59,7 +60,7 @@ class Ledger:
 
     def guess(self, name: str, own_room: Room | None) -> None:
         """Limit the writes until a voter responds. A guess can delay a put, but not refuse it."""
-        self._accounts[name] = _Account(own_room, self.spent_bytes, is_guess=True)
+        self._accounts[name] = _Account(own_room, 0, is_guess=True)
 
     def record(self, name: str, room: Room | None) -> None:
         """Record a voter's measurement. None means that its room is unknown."""

@@ -11,15 +11,16 @@ from raftd.state_machine import state_machine
 from raftd.state_machine.database import PAGE_BYTES
 from raftd.state_machine.kv import commands
 from raftd.state_machine.kv.commands import Assign, BaseCommand, Put, Transaction, Txn
+from raftd.state_machine.kv.history import EVENT_BYTES
 from raftd.state_machine.kv.intervals import HIDDEN
 
 SMALL_WRITE_BYTES = 8 << 10
 """The most bytes of keys and values in a write that may use the reserve."""
-MAX_COST_PER_BYTE = 24 * COPIES
+MAX_COST_PER_BYTE = 40 * COPIES
 """No command costs more than its encoded size times this. The worst case is a transaction with
 many very short keys."""
-_ROW_BYTES = 100
-"""The size of a key's rows, without the key and its value."""
+_INDEX_ROW_BYTES = 30
+"""The size of a row in an index, without its key."""
 _INLINE_KEY_BYTES = 450
 """SQLite gives a longer key a page of its own in each index."""
 
@@ -64,10 +65,14 @@ def _puts_in(command: BaseCommand) -> Iterator[Put | Assign]:
 
 
 def _stored_bytes(put: Put | Assign) -> int:
-    size = _ROW_BYTES + 2 * len(put.key) + len(put.value)
+    """Return the most that a put adds to the tables. Their pages may be only half full."""
+    event_bytes = EVENT_BYTES + len(put.key) + len(put.value)
+    event_bytes += min(event_bytes, PAGE_BYTES)
+    index_bytes = 2 * (_INDEX_ROW_BYTES + len(put.key))
     if len(put.key) > _INLINE_KEY_BYTES:
-        size += PAGE_BYTES
-    return size
+        index_bytes = len(put.key) + PAGE_BYTES + _INLINE_KEY_BYTES
+    indexes = 2 if put.lease else 1
+    return event_bytes + indexes * index_bytes
 
 
 def _tier_of(put: Put | Assign) -> Tier:
