@@ -16,6 +16,7 @@ from raftd.config.credentials import CredentialsError
 from raftd.findings import Fact
 from raftd.node.core import NodeSettings
 from raftd.node.node import Node
+from raftd.node.space.gauge import Meter
 from raftd.raft.configuration import Configuration
 from raftd.raft.state import Role, Settings
 from raftd.scheduler.future import Future
@@ -253,6 +254,7 @@ class Host:
                         network_facts=lambda: (
                             [Fact("certificate", self.warning)] if self.warning else []
                         ),
+                        meter=self.cluster.meters.get(self.name),
                     )
                     await self.node.run(task_status=task_status)
         except* Killed:
@@ -365,6 +367,8 @@ class Cluster:
         self.segment_bytes = segment_bytes
         self.cluster_id = CLUSTER_ID
         self.priorities: dict[str, int] = {}
+        self.meters: dict[str, Meter] = {}
+        """How each host measures its disk. The space of the others is unknown."""
         self.tables: Callable[[], Tables] = KeyValueTables
         """What the state of a node that starts consists of."""
         self.network = Network(nursery, weather)
@@ -427,6 +431,7 @@ async def running(
     started: tuple[str, ...] = (),
     weather: Weather | None = None,
     feature_level: int = features.SUPPORTED,
+    meters: dict[str, Meter] | None = None,
 ) -> AsyncIterator[Cluster]:
     """`started`: who starts at once, if not all."""
     names = [f"n{number}" for number in range(1, count + 1)]
@@ -442,6 +447,7 @@ async def running(
     async with trio.open_nursery() as nursery:
         cluster = Cluster(directory, nursery, names, settings, segment_bytes, weather or Weather())
         cluster.priorities = priorities or {}
+        cluster.meters = meters or {}
         await cluster.start(*started)
         yield cluster
         nursery.cancel_scope.cancel()

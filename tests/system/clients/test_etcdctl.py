@@ -14,6 +14,7 @@ from tests.support.daemons.cluster import Cluster
 from tests.support.waiting import wait_until
 from tests.system.clients import moving
 from tests.system.clients.programs import SUITES, etcd_program, real_etcd, running
+from tests.system.full_store import put_until_refused, use_small_disks
 
 pytestmark = [pytest.mark.system, pytest.mark.xdist_group("etcdctl")]
 PIPES = {
@@ -54,6 +55,21 @@ def etcdctl(request, cluster):
     made = Etcdctl(request.param, cluster.others(cluster.wait_for_leader())[0])
     made("del --from-key !")
     return made
+
+
+def test_a_full_store_refuses_puts_with_etcds_error():
+    with with_ports(Cluster(3)) as cluster:
+        use_small_disks(cluster)
+        leader = cluster.start().wait_for_leader()
+        put_until_refused(leader)
+        error = "Error: etcdserver: mvcc: database space exceeded\n"
+        for version, node in zip(SUITES, (leader, cluster.others(leader)[0]), strict=False):
+            etcdctl = Etcdctl(version, node)
+            assert error in etcdctl("put a 1", fails=True)
+            assert error in etcdctl("txn", "\nput a 1\n\n\n", fails=True)
+            assert "locked" in etcdctl("lock name echo locked")
+        assert etcdctl("get junk/0 --keys-only").split() == ["junk/0"]
+        assert int(etcdctl("del --prefix junk/")) > 50
 
 
 def test_keys_transactions_watches_and_compaction_work(etcdctl):

@@ -16,6 +16,7 @@ from tests.support.waiting import wait_until
 from tests.system.clients import moving
 from tests.system.clients.patroni import LEADS, PATIENCE, Database
 from tests.system.clients.programs import etcd_program, running
+from tests.system.full_store import put_until_refused, use_small_disks
 from tests.system.network import Network, require_namespaces
 
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.xdist_group("patroni")]
@@ -198,6 +199,28 @@ def test_patroni_moves_from_etcd_and_back_without_a_demotion(tmp_path):
             primary.stays_primary()
             assert site.lock() == lock
             check_replicates("with etcd again", primary, *replicas)
+
+
+def test_patroni_keeps_its_primary_and_fails_over_while_puts_are_refused():
+    require_namespaces()
+    with ExitStack() as stack:
+        site = Site(stack)
+        use_small_disks(site.cluster)
+        site.start_raftd()
+        primary, *replicas = site.start_databases(TIMING)
+        lock, node = site.lock(), site.cluster["node1"]
+        put_until_refused(node)
+        for number in range(4):  # longer than the TTL, while Patroni has new positions to publish
+            check_replicates(f"full {number}", primary, *replicas)
+            primary.stays_primary(rounds=5)
+        assert "database space exceeded" in primary.log
+        assert site.lock() == lock
+
+        site.network.isolate(primary.name)
+        primary.process.kill()
+        (heir,) = wait_until(lambda: [x for x in replicas if LEADS in x.log], "one leads", PATIENCE)
+        check_replicates("after", heir, *replicas)
+        assert "store-full" in {finding["code"] for finding in node.status()["findings"]}
 
 
 def test_patroni_logs_that_it_needs_the_etcd3_section():

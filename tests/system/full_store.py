@@ -1,0 +1,33 @@
+"""A client that puts keys into a real cluster on small disks until its puts are refused."""
+
+from __future__ import annotations
+
+import time
+
+from tests.support.daemons.client import CallError
+from tests.system.small_disk import LIMITS, mounted
+
+DISK_MB = 24
+
+
+def use_small_disks(cluster):
+    for node in cluster:
+        node.settings["limits"] = LIMITS
+        cluster.belongings.enter_context(mounted("tmpfs", node.data, DISK_MB))
+
+
+def put_until_refused(node):
+    """Put keys under junk/, and return the error that has lasted for two seconds."""
+    refused_since = None
+    with node.client() as client:
+        for number in range(DISK_MB * 50):
+            try:
+                client.put(f"junk/{number}", "v" * 20_000)
+            except CallError as error:
+                refused_since = refused_since or time.monotonic()
+                if time.monotonic() - refused_since > 2:
+                    return error
+                time.sleep(0.2)
+            else:
+                refused_since = None
+    raise AssertionError("the puts are never refused")
