@@ -13,6 +13,7 @@ from raftd.node.admin.data_size import part_sizes
 from raftd.node.applying.snapshots import RETRY_INTERVAL, SnapshotFailed, Snapshots
 from raftd.node.core import Core
 from raftd.node.space.reserve import COPIES, FileSystem, Usage
+from raftd.state_machine.state_machine import StateLost
 from raftd.wire.client_messages import Room
 
 log = logging.getLogger("raftd.node")
@@ -59,6 +60,8 @@ class Gauge:
     async def _measure(self, meter: Meter) -> None:
         try:
             usage = await self._core.scheduler.in_thread(self._settled_usage, meter)
+        except StateLost:
+            raise
         except OSError:
             usage = None
         if usage is None or not usage.file_system.total_bytes:

@@ -16,6 +16,7 @@ from raftd.node.diagnosis.host import show_space
 from raftd.node.space.gauge import TIMEOUT_S, Gauge
 from raftd.node.space.guard import SpaceGuard
 from raftd.state_machine.kv.growth import growing_prefix
+from raftd.state_machine.state_machine import StateLost
 
 _SEARCH_INTERVAL_S = 5.0
 _TIGHT = (
@@ -48,6 +49,8 @@ class SpaceWarnings:
         try:
             with closing(self._core.machine.reader()) as connection:
                 return growing_prefix(connection)
+        except StateLost:
+            raise
         except (OSError, sqlite3.Error):
             return ""
 
