@@ -26,6 +26,7 @@ Subpackages:
     requests/     client writes, reads and keep-alives, and their forwarding to the leader
     sessions/     session leases, which a majority renews without the leader
     applying/     applies committed entries; takes, sends and installs snapshots
+    integrity/    finds corruption in the log and the snapshot, and repairs it
     peers/        messages between nodes, and which senders are accepted
     keys/         members' own keys: trust, join tokens and key rotation
     admin/        status, membership changes, leadership transfers and the leader's periodic work

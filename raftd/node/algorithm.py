@@ -146,6 +146,10 @@ class Algorithm:
     def abstain(self, seconds: float) -> None:
         self._raft.abstain(trio.current_time() + seconds)
 
+    def compact(self, index: int) -> None:
+        self._raft.compact(index)
+        self.changed()
+
     def snapshot_taken(self, metadata: SnapshotMetadata, compact_index: int) -> None:
         since, known = self.snapshot_voters_since, self.state.configurations
         self._raft.snapshot_taken(trio.current_time(), metadata, compact_index)

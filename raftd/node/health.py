@@ -11,6 +11,7 @@ import logging
 import math
 from collections import deque
 from collections.abc import Callable
+from pathlib import Path
 
 import trio
 
@@ -18,6 +19,7 @@ from raftd.journal import events
 from raftd.node.algorithm import Algorithm
 from raftd.node.backoff import Backoff
 from raftd.raft.state import LEADER
+from raftd.storage.damage import Damage
 from raftd.storage.disk import Disk
 
 QUICK = 0.02
@@ -55,6 +57,10 @@ class Health:
         self.data_lost = False
         """Whether data files were deleted. The node still serves, but may be unable to send older
         entries to a follower."""
+        self.damage: dict[Path, Damage] = {}
+        """The known corruption in the log and the snapshot, by file (raftd.node.integrity)."""
+        self.unrepaired: str | None = None
+        """Why the last attempt to repair `damage` has failed."""
         self._log_event = self._state_event = ""
         self._saves: deque[tuple[float, float]] = deque(maxlen=OF_SAVES)
         self.backoff = Backoff(raft, stall_limit)
@@ -118,8 +124,13 @@ class Health:
     @property
     def rank(self) -> int:
         """This node's effective leadership priority: 0 while it should not be the leader."""
-        is_last_resort = self._disk.standing.drained or self.backoff.is_active or self.data_lost
+        is_last_resort = self._disk.standing.drained or self.backoff.is_active or self.lacks_data
         return 0 if is_last_resort else self.priority
+
+    @property
+    def lacks_data(self) -> bool:
+        """Whether this node may be unable to send older entries or its snapshot to a follower."""
+        return self.data_lost or self.unrepaired is not None
 
     @property
     def is_quick(self) -> bool:
@@ -157,6 +168,11 @@ class Health:
     def set_data_lost(self, *, is_lost: bool) -> None:
         if is_lost != self.data_lost:
             self.data_lost = is_lost
+            self.update()
+
+    def set_unrepaired(self, reason: str | None) -> None:
+        if reason != self.unrepaired:
+            self.unrepaired = reason
             self.update()
 
     def distrust_state(self, reason: str) -> None:

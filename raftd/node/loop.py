@@ -187,9 +187,10 @@ class Loop:
                 disk.read, wanted.first_index, last, wanted.max_bytes
             )
         except DirectoryDamaged as error:
-            about = events.fields("damage-found", index=wanted.first_index, peer=wanted.peer)
-            log.error("cannot read the log for %s: %s", wanted.peer, error, extra=about)  # noqa: TRY400
-            raise
+            if (error.first_index or wanted.first_index) > self._applier.applied_index:
+                raise  # This leader could neither commit the entry nor apply it.
+            entries = []  # raftd.node.integrity replaces the entry with a snapshot.
+            await trio.sleep(1)
         except StorageFailed as error:
             if error.errno != ENOENT:
                 raise

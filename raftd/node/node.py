@@ -49,6 +49,8 @@ from raftd.node.events.event import Record
 from raftd.node.events.gathering import Gathering
 from raftd.node.events.recorder import Recorder
 from raftd.node.health import Health
+from raftd.node.integrity.monitor import Integrity, OnProgress, VerificationReport
+from raftd.node.integrity.repair import Repair
 from raftd.node.keys.keyring import KeyStore
 from raftd.node.keys.keys import Keys
 from raftd.node.lag import Lag
@@ -162,6 +164,9 @@ class Node:
         self.leadership = Leadership(core, self.peers, self.lag, self.leases)
         self.history = History(core, self.applier, self.snapshots)
         self.reseeding = Reseeding(core, self.peers, self.applier, self.snapshots, self.history)
+        repair = Repair(core, self.applier, self.snapshots, self.writes)
+        self.integrity = Integrity(core, repair, self.recorder)
+        examination.add_source(self.integrity.facts)
         self._checks = Checks(core, self.peers, self.status_view)
         self._trimming = Trimming(core, self.reads, self.writes)
 
@@ -208,6 +213,7 @@ class Node:
                 self.status_view,
                 self.leadership,
                 self.degradation,
+                self.integrity,
                 self._checks,
                 self._trimming,
                 self.leases,
@@ -336,6 +342,9 @@ class Node:
 
     def log_follower(self, first: int | None, count: int) -> LogFollower:
         return LogFollower(self.log_view, first, count)
+
+    async def verify_log(self, on_progress: OnProgress) -> VerificationReport:
+        return await self.integrity.verify(on_progress)
 
     async def take_snapshot(self) -> SnapshotInfo:
         """Take a snapshot of everything that this node has applied."""

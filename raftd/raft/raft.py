@@ -288,6 +288,11 @@ class Raft:
             *later,
         ]
 
+    def compact(self, index: int) -> None:
+        """Drop the log up to `index`, which the current snapshot covers."""
+        assert index <= self.state.snapshot.last_included_index
+        self.state.log.compact(index)
+
     def persisted(self, now: float, update: Update) -> None:
         """Record that `update` is durable. Updates must be saved in their order."""
         self._now = now

@@ -171,6 +171,17 @@ def faults_are_damage() -> Iterator[None]:
         raise CorruptState(f"SQLite reports corruption: {error}") from error
 
 
+@contextlib.contextmanager
+def malformed_is_damage() -> Iterator[None]:
+    """Convert only SQLite's reports of a malformed file to CorruptState."""
+    try:
+        yield
+    except sqlite3.Error as error:
+        if _code(error) not in _DAMAGE:
+            raise
+        raise CorruptState(f"the state is corrupt ({error})") from error
+
+
 def in_words(error: OSError, path: Path) -> StateError:
     number = error.errno or errno.EIO
     return StateError(number, _error_text(number), str(path))

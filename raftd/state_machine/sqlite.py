@@ -18,7 +18,14 @@ from pathlib import Path
 from raftd.state_machine import answers, copies, database, formats
 from raftd.state_machine.batches import Batches
 from raftd.state_machine.content_hash import content_hash
-from raftd.state_machine.errors import CorruptState, OSErrors, StateError, discard, remove
+from raftd.state_machine.errors import (
+    CorruptState,
+    OSErrors,
+    StateError,
+    discard,
+    malformed_is_damage,
+    remove,
+)
 from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.state_machine.readers import Readers, first_answers
 from raftd.state_machine.state_machine import Committed
@@ -207,14 +214,22 @@ class SqliteState:
                 break
 
     def check(self) -> None:
-        with self._os_errors, self._readers.connection() as connection:
-            connection.set_progress_handler(self._must_stop, _PROGRESS_STEPS)
-            try:
-                database.check(connection)
-            except CorruptState as error:
-                raise discard(self._path, str(error), errno.EBADMSG) from error
-            finally:
-                connection.set_progress_handler(None, 0)
+        corruption = self.find_corruption()
+        if corruption is not None:
+            raise discard(self._path, corruption, errno.EBADMSG)
+
+    def find_corruption(self) -> str | None:
+        try:
+            with self._os_errors, malformed_is_damage(), self._readers.connection() as connection:
+                connection.execute("PRAGMA shrink_memory")  # cached pages would hide a fault
+                connection.set_progress_handler(self._must_stop, _PROGRESS_STEPS)
+                try:
+                    database.check(connection)
+                finally:
+                    connection.set_progress_handler(None, 0)
+        except CorruptState as error:
+            return str(error)
+        return None
 
     def reader(self) -> sqlite3.Connection:
         self._require_files()

@@ -178,6 +178,11 @@ class StateMachine(Protocol):
         """Check the integrity of the whole state. Raises StateLost if it is corrupt."""
         ...
 
+    def find_corruption(self) -> str | None:
+        """Check like `check`, but keep a corrupt state, and return a description of the fault.
+        Raises OSError if the result is unknown."""
+        ...
+
     def reader(self) -> sqlite3.Connection:
         """Return a connection that sees the current state until the caller closes it. Raises
         OSError."""

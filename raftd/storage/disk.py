@@ -16,7 +16,8 @@ and a later call may succeed.
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 import msgspec
@@ -27,6 +28,7 @@ from raftd.raft.persistent import HardState, SnapshotMetadata
 from raftd.storage import losses
 from raftd.storage.change import Change, DiskHealth
 from raftd.storage.cluster_id import CLUSTER_ID_BYTES
+from raftd.storage.damage import Damage
 from raftd.storage.directory import (
     Closed,
     Directory,
@@ -53,6 +55,7 @@ from raftd.storage.files import REAL_FILES, Files, RealFiles
 from raftd.storage.opening import LastApplied, Opened, no_snapshot, open_directory
 from raftd.storage.segment import MAX_SEGMENT, MIN_SEGMENT, SECTOR
 from raftd.storage.snapshots import SnapshotReader
+from raftd.storage.verification import Verification
 from raftd.storage.wal import SegmentInfo
 
 __all__ = [
@@ -87,8 +90,9 @@ class Disk:
     `was_clean` means that the previous run closed the directory cleanly.
     """
 
-    def __init__(self, opened: Opened) -> None:
+    def __init__(self, files: Files, opened: Opened) -> None:
         """Use `open` instead."""
+        self._files = files
         self._directory = opened.directory
         self._document = opened.document
         self._hard_state = opened.hard_state
@@ -104,6 +108,8 @@ class Disk:
         self.notes = opened.notes
         self.was_clean = opened.was_clean
         self.recovered = opened.recovered
+        self.on_damage: Callable[[Damage], object] = bool
+        """Called in the reading thread when a read of the log or the snapshot finds corruption."""
 
     @classmethod
     def open(
@@ -138,9 +144,8 @@ class Disk:
             try:
                 identity = Identity(name, new_node_id(membership_index, files), cluster_id, 0)
                 new = NodeDocument(identity, initial, migrated=True)
-                return cls(
-                    open_directory(files, locked, new, segment_bytes, tail_bytes, last_applied)
-                )
+                opened = open_directory(files, locked, new, segment_bytes, tail_bytes, last_applied)
+                return cls(files, opened)
             except BaseException:
                 locked.close()
                 raise
@@ -248,8 +253,7 @@ class Disk:
         Raises NotInLog if there is none at `first`, DirectoryDamaged if the file has changed, or
         StorageFailed. The disk remains usable.
         """
-        self._health.check()
-        with storage_errors("read from", self._directory.wal):
+        with self._reading(self._directory.wal):
             return self._wal.read(first, last, max_bytes)
 
     def segments(self) -> list[SegmentInfo]:
@@ -264,6 +268,16 @@ class Disk:
         if (newest := self._snapshots.newest) is not None:
             found = [*losses.of_snapshot(REAL_FILES, self._directory.snapshots, newest)]
             yield from found if self._snapshots.newest is newest else ()
+
+    def verification(self) -> Verification:
+        """Prepare a check of the log's files and the snapshot. This call accesses no file."""
+        return Verification(self._files, self._wal, self._snapshots, self._writing)
+
+    def retire_segments(self, files: Collection[Path]) -> int:
+        """Stop appending to the segments at `files`. Returns the index up to which `compact` must
+        be called to delete them. Raises DiskFull, StorageFailed."""
+        with self._writing, self._saving:
+            return self._wal.retire(files)
 
     def prepare_spare(self) -> None:
         """Preallocate the log's next segment. Raises DiskFull, StorageFailed."""
@@ -343,9 +357,10 @@ class Disk:
             self._wal.finish_restart(prepared)
 
     def read_snapshot(self, offset: int, size: int) -> bytes:
-        """Return `size` bytes of the newest snapshot from `offset`, fewer only at its end."""
-        self._health.check()
-        with storage_errors("read from", self._directory.snapshots):
+        """Return `size` bytes of the newest snapshot from `offset`, fewer only at its end.
+
+        Raises StorageFailed, and DirectoryDamaged like `SnapshotReader.read`."""
+        with self._reading(self._directory.snapshots):
             return self._snapshots.read(offset, size)
 
     def open_snapshot(self) -> SnapshotReader | None:
@@ -353,7 +368,7 @@ class Disk:
         closed, even if a newer one replaces it."""
         self._health.check()
         with storage_errors("read from", self._directory.snapshots):
-            return self._snapshots.open()
+            return self._snapshots.open(self.on_damage)
 
     def tail_start(self, tail_bytes: int) -> int:
         """Return the first index in the log's newest files that together have `tail_bytes`."""
@@ -408,6 +423,16 @@ class Disk:
         closed = Closed(self._wal.last_index, self._hard_state.value)
         document = self._document
         self._directory.store(msgspec.structs.replace(document, closed=closed))
+
+    @contextmanager
+    def _reading(self, path: Path) -> Iterator[None]:
+        self._health.check()
+        try:
+            with storage_errors("read from", path):
+                yield
+        except DirectoryDamaged as error:
+            self.on_damage(Damage.of(error))
+            raise
 
     def _changing(self, what: str, path: Path) -> Change:
         return Change(self._health, what, path)

@@ -106,6 +106,9 @@ class Files(ABC):
         """Return whether `path` still leads to the open file."""
         return True
 
+    def drop_cache(self, handle: int, size: int) -> None:  # noqa: B027 - optional
+        """Make the next reads of the file's first `size` bytes come from the disk."""
+
     def read_all(self, handle: int, size: int, offset: int) -> bytes:
         """Return `size` bytes, fewer only at the file's end."""
         data = self._pread(handle, size, offset)
@@ -232,6 +235,9 @@ class RealFiles(Files):
 
     def is_at(self, handle: int, path: Path) -> bool:
         return is_at(handle, path)
+
+    def drop_cache(self, handle: int, size: int) -> None:
+        os.posix_fadvise(handle, 0, size, os.POSIX_FADV_DONTNEED)
 
 
 def _open(path: Path, flags: int) -> int:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from raftd.raft.log import Entry
+from raftd.storage.damage import raise_if_unreadable
 from raftd.storage.errors import DirectoryDamaged
 from raftd.storage.files import Files
 from raftd.storage.index import OFFSET_MASK
@@ -68,7 +69,11 @@ class SegmentReader:
 
     def _fill(self, offset: int, size: int) -> None:
         self._start = offset
-        self._buffer = self._files.read_all(self._handle, min(size, self._end - offset), offset)
+        try:
+            self._buffer = self._files.read_all(self._handle, min(size, self._end - offset), offset)
+        except OSError as error:
+            raise_if_unreadable(error, self._path)
+            raise
 
     def _decode(self, offset: int, size: int, index: int) -> Entry:
         if offset - self._start + size > len(self._buffer):

@@ -21,14 +21,18 @@ import hashlib
 import itertools
 import re
 import threading
+from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import msgspec
 
 from raftd.raft.persistent import SnapshotMetadata
 from raftd.storage import document
+from raftd.storage.damage import Damage, raise_if_unreadable
 from raftd.storage.errors import DirectoryDamaged, DiskFull, SnapshotRejected, is_full
 from raftd.storage.files import Files
+from raftd.storage.running_checksum import MISMATCH, RunningChecksum
 
 KIND = "snapshot"
 _PIECE = 1 << 20
@@ -36,17 +40,53 @@ _NAME = re.compile(r"([0-9]{16,})-([0-9]+)\.(snap|meta)")
 
 
 class SnapshotReader:
-    """An open snapshot, which the caller must close. Its file at `path` may be removed before."""
+    """An open snapshot, which the caller must close. Its file at `path` may be removed before.
 
-    def __init__(self, files: Files, path: Path, metadata: SnapshotMetadata) -> None:
+    `checksum` can continue the work of an earlier reader. `on_damage` is called before `read`
+    raises DirectoryDamaged."""
+
+    def __init__(
+        self,
+        files: Files,
+        path: Path,
+        metadata: SnapshotMetadata,
+        checksum: RunningChecksum | None = None,
+        on_damage: Callable[[Damage], object] = bool,
+    ) -> None:
         self._files = files
         self._handle = files.open(path)
+        self._checksum = checksum or RunningChecksum(path, metadata)
+        self._on_damage = on_damage
         self.path = path
         self.metadata = metadata
 
     def read(self, offset: int, size: int) -> bytes:
-        """Return `size` bytes from `offset`, fewer only at the end. Raises OSError."""
-        return self._files.read_all(self._handle, size, offset)
+        """Return `size` bytes from `offset`, fewer only at the end.
+
+        If the whole file is read in order, the last read verifies its checksum. Raises
+        DirectoryDamaged, OSError."""
+        try:
+            data = self._read(offset, size)
+            self._checksum.add(offset, size, data)
+        except DirectoryDamaged as error:
+            self._on_damage(Damage.of(error))
+            raise
+        return data
+
+    def _read(self, offset: int, size: int) -> bytes:
+        try:
+            return self._files.read_all(self._handle, size, offset)
+        except OSError as error:
+            raise_if_unreadable(error, self.path)
+            raise
+
+    def verify(self) -> None:
+        """Read the whole file. Raises DirectoryDamaged, OSError."""
+        for offset in range(0, self.metadata.size, _PIECE):
+            self.read(offset, _PIECE)
+
+    def drop_cache(self) -> None:
+        self._files.drop_cache(self._handle, self.metadata.size)
 
     def close(self) -> None:
         self._files.close(self._handle)
@@ -63,6 +103,8 @@ class Snapshots:
         self._lock = threading.Lock()  # keeps `newest` from being replaced while it is opened
         self._numbers = itertools.count(1)
         self.newest: SnapshotMetadata | None = None
+        self._checksums: dict[Path, RunningChecksum] = {}
+        """The checksum that `read` continues. It has one item at most."""
         if files.size(directory) is None:
             raise DirectoryDamaged(directory, "the snapshot directory is missing")
         if found := names_in(files, directory):
@@ -71,7 +113,7 @@ class Snapshots:
     @property
     def file(self) -> Path | None:
         """The file that has the newest snapshot's bytes."""
-        return None if self.newest is None else self._path(self.newest, "snap")
+        return None if self.newest is None else self.path_of(self.newest, "snap")
 
     def settle(self) -> list[str]:
         """Sync the directory, and remove leftover files. Return a log message for each."""
@@ -148,36 +190,39 @@ class Snapshots:
             self._remove_others(temporary=False)
             return synced
 
-    def open(self) -> SnapshotReader | None:
+    def open(self, on_damage: Callable[[Damage], object]) -> SnapshotReader | None:
         """Open the newest snapshot, or return None if there is none. It can be read until it is
         closed, even if a newer one replaces it."""
         with self._lock:
             if self.newest is None:
                 return None
-            return SnapshotReader(self._files, self._path(self.newest, "snap"), self.newest)
+            file = self.path_of(self.newest, "snap")
+            return SnapshotReader(self._files, file, self.newest, on_damage=on_damage)
 
     def read(self, offset: int, size: int) -> bytes:
-        """Return `size` bytes of the newest snapshot from `offset`, fewer only at its end."""
+        """Return `size` bytes of the newest snapshot from `offset`, fewer only at its end. Works
+        like `SnapshotReader.read`, but keeps no file open."""
         with self._lock:
-            path = self.file
-            if path is None:
+            if self.newest is None:
                 return b""
-            handle = self._files.open(path)
-        try:
-            return self._files.read_all(handle, size, offset)
-        finally:
-            self._files.close(handle)
+            file = self.path_of(self.newest, "snap")
+            if file not in self._checksums:
+                self._checksums = {file: RunningChecksum(file, self.newest)}
+            reader = SnapshotReader(self._files, file, self.newest, self._checksums[file])
+        with closing(reader):
+            return reader.read(offset, size)
 
-    def _path(self, metadata: SnapshotMetadata, suffix: str) -> Path:
+    def path_of(self, metadata: SnapshotMetadata, suffix: str) -> Path:
+        """Return the path of a snapshot's file. `suffix` is "snap" or "meta"."""
         index, term = metadata.last_included_index, metadata.last_included_term
         return self._directory / file_name(index, term, suffix)
 
     def _publish(self, path: Path, metadata: SnapshotMetadata) -> None:
-        named = self._path(metadata, "snap")
+        named = self.path_of(metadata, "snap")
         self._files.rename(path, named)
         self._files.fsync_dir(self._directory)
         try:
-            document.write(self._files, self._path(metadata, "meta"), KIND, metadata)
+            document.write(self._files, self.path_of(metadata, "meta"), KIND, metadata)
         except DiskFull:
             self._files.rename(named, path)
             raise
@@ -186,7 +231,7 @@ class Snapshots:
         """Remove older snapshots and parts of them, each .meta before its .snap."""
         keep = set()
         if self.newest is not None:
-            keep = {self._path(self.newest, suffix).name for suffix in ("snap", "meta")}
+            keep = {self.path_of(self.newest, suffix).name for suffix in ("snap", "meta")}
         names = [
             name
             for name in sorted(self._files.listdir(self._directory))
@@ -236,8 +281,7 @@ def verified(files: Files, directory: Path, index: int, term: int) -> SnapshotMe
     finally:
         files.close(handle)
     if checksum != metadata.checksum:
-        reason = "the snapshot is corrupt (SHA-256 checksum mismatch)"
-        raise DirectoryDamaged(file, reason, first_index=1, last_index=index)
+        raise DirectoryDamaged(file, MISMATCH, first_index=1, last_index=index)
     return metadata
 
 

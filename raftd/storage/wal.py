@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import threading
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from itertools import accumulate
 from pathlib import Path
@@ -124,6 +124,17 @@ class Wal:
         with self._lock:
             return [self._describe(segment) for segment in self._segments]
 
+    def segments_in_use(self) -> list[Segment]:
+        """Return the segments, oldest first. A segment leaves the list before it is deleted."""
+        with self._lock:
+            return self._segments[:]
+
+    def written_bytes(self, segment: Segment) -> int:
+        """Return the offset from which `segment` has only zeros. No append may be running."""
+        if segment is self._active:
+            return segment.used + self._unfinished
+        return segment.used
+
     def losses(self) -> Iterator[str]:
         """See raftd.storage.losses. A segment leaves the list before its file is deleted, and is
         sealed before its handle is closed, so each result is confirmed afterwards."""
@@ -214,6 +225,21 @@ class Wal:
         with self._deleting:
             while self._delete_oldest(index):
                 pass
+
+    def retire(self, files: Collection[Path]) -> int:
+        """Stop appending to the segments at `files`, so that `compact` can delete them.
+
+        Returns the index up to which the log must be compacted for that, or 0 if they are gone.
+        Raises DiskFull."""
+        if self._active.path in files:
+            self.settle()
+            self._roll(0)
+        with self._lock:
+            for segment in reversed(self._segments):
+                if segment.path in files:
+                    _, last = self._index.live(segment.header.sequence)
+                    return last
+        return 0
 
     def prepare_restart(self, first_index: int) -> tuple[Path, Header]:
         """Create the first segment of an empty log that continues at `first_index`.

@@ -171,6 +171,14 @@ def item(key: bytes, value: bytes, revision: int = 42) -> dict[str, Any]:
     return {"key": base64(key), "value": base64(value), **numbers}
 
 
+def verification(**changes: Any) -> dict[str, Any]:
+    """Return the last reply to VerifyLog."""
+    size = 128 << 20
+    result = {"segments": 2, "snapshot_index": 40, "size_bytes": size, "damage": []}
+    result |= {"repaired": False, "why_not_repaired": None, **changes}
+    return {"done_bytes": size, "total_bytes": size, "verification": result}
+
+
 def answers() -> dict[str, Any]:
     """By the name of the method."""
     entries = short_log()
@@ -181,6 +189,7 @@ def answers() -> dict[str, Any]:
         "GetLogInfo": {"info": log_info()},
         "GetLogEntry": {"entry": entries[2], "payload": base64(b"\x93\x00\xa5node1\xc4\x04x")},
         "ReadLog": {"entries": entries},
+        "VerifyLog": verification(),
         "Reload": {},
         "Locks": {"claims": []},
         "Put": {"revision": 42, "existed": False},

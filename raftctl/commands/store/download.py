@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import os
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from raftctl.output.progress import Bar
 from raftd.client.protocol import SNAPSHOTS
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
@@ -17,8 +17,6 @@ from raftd.ha.cluster import encoding
 from raftd.ha.cluster.session import Session
 from raftd.storage import backup
 from raftd.storage.backup import Backup, InvalidBackup
-
-_WIDTH = 30
 
 
 def target(name: str) -> Path | None:
@@ -73,27 +71,6 @@ def _pieces(replies: Iterator[dict[str, Any]], bar: Bar) -> Iterator[bytes]:
 def summary(about: Backup, path: Path | None) -> str:
     place, size = path or "standard output", formats.size(about.size)
     return f"saved the state up to entry {about.last_included_index} to {place}, {size}"
-
-
-class Bar:
-    """A progress bar on standard error, if that is a terminal. `whole` is the size in bytes."""
-
-    def __init__(self, whole: int) -> None:
-        self._whole = max(1, whole)
-        self._begun = self._shown = time.monotonic()
-        self._on = sys.stderr is not None and sys.stderr.isatty()
-
-    def show(self, done: int) -> None:
-        now = time.monotonic()
-        ended = done >= self._whole
-        if not self._on or (now - self._shown < 0.1 and not ended):
-            return
-        self._shown = now
-        filled = "#" * min(_WIDTH, done * _WIDTH // self._whole)
-        rate = done / max(now - self._begun, 0.001)
-        left = formats.duration(int((self._whole - done) / max(rate, 1) * 1000))
-        text = f"[{filled:{_WIDTH}}] {formats.size(done)}, {formats.size(int(rate))}/s, {left} left"
-        print(f"\r{text:79}", end="\r\x1b[K" if ended else "", file=sys.stderr, flush=True)
 
 
 def rows(about: Backup) -> list[tuple[str, Any]]:

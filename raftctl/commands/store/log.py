@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Protocol
 
 import click
 
+from raftctl.commands.store.log_verify import verify
 from raftctl.output import log_view
 from raftctl.output.command_session import CommandSession
 from raftctl.output.live_log import LiveLog
@@ -32,6 +33,7 @@ raftctl log tail -n 20
 raftctl log tail -f
 raftctl log show 42
 raftctl log info
+raftctl log verify
 """
 
 
@@ -130,6 +132,9 @@ def info(session: CommandSession) -> None:
         printer.json(answer)
     else:
         printer.lines(log_view.information(answer, printer.columns, printer.paint))
+
+
+log.add_command(verify)
 
 
 class _Sink(Protocol):

@@ -14,6 +14,7 @@ import click
 from raftctl.commands.store import download
 from raftctl.output import table
 from raftctl.output.command_session import CommandSession
+from raftctl.output.progress import Bar
 from raftctl.output.table import Cell, Column
 from raftctl.parsing.options import Group, pass_session
 from raftd.client.errors import CallError
@@ -157,7 +158,7 @@ def inspect(session: CommandSession, file: Path) -> None:
     if str(file) == "-" and not os.path.lexists(file):
         file = Path("/dev/stdin")
     try:
-        bar = download.Bar(file.stat().st_size)
+        bar = Bar(file.stat().st_size)
         about = backup.verify(file, bar.show)
         bar.show(file.stat().st_size)
     except InvalidBackup as error:

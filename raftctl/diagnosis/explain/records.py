@@ -104,6 +104,7 @@ def message(event: MemberEvent) -> str | None:
         "stopping": f"raftd on {node} received a stop request",
         "failed": f"raftd on {node} exited with an error: {event.text}",
         "clone": f"{node} saw {event.text} start while the original was running; the copy exited",
+        "repaired": f"{node} repaired corrupt data ({event.text})",
         "disk-problem": f"the disk of {node} ({event.text}) {trouble}",
         "disk-recovered": f"the disk of {node} accepts writes again, after {long}",
         "leader-found": f"{node} regained contact with the leader {event.leader} after {long}",

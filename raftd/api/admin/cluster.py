@@ -14,6 +14,7 @@ from raftd.node.admin.history import SavedState
 from raftd.node.admin.log_view import LogFollower
 from raftd.node.admin.reports import ClusterStatus, LogEntry, LogInfo, SnapshotInfo
 from raftd.node.events.event import Record
+from raftd.node.integrity.monitor import OnProgress, VerificationReport
 from raftd.node.node import Node
 
 log = logging.getLogger("raftd.node")
@@ -75,6 +76,10 @@ class Cluster:
     def log_follower(self, first: int | None, count: int, *, caller: Caller) -> LogFollower:
         check(caller, Action.INSPECT)
         return self._node.log_follower(first, count)
+
+    async def verify_log(self, on_progress: OnProgress, *, caller: Caller) -> VerificationReport:
+        check(caller, Action.INSPECT)
+        return await self._node.verify_log(on_progress)
 
     # ---- snapshots
 

@@ -21,7 +21,8 @@ from raftd.raft.persistent import SnapshotMetadata
 from raftd.scheduler.thread_limit import ThreadLimit
 from raftd.state_machine.formats import FIRST_RELEASE
 from raftd.state_machine.replay import replay
-from raftd.storage.disk import SnapshotReader, StorageError
+from raftd.storage.damage import Damage
+from raftd.storage.disk import DirectoryDamaged, SnapshotReader, StorageError
 
 THREADS = 3
 _RESCUE_DIRECTORY = "/var/tmp"  # noqa: S108 - only through tempfile
@@ -41,6 +42,8 @@ class SavedState:
             return await self._in_thread(self._reader.read, offset, size)
         except OSError as error:
             raise Refused(f"the snapshot cannot be read: {error}") from error
+        except DirectoryDamaged as error:
+            raise _corrupt(error) from error
 
 
 class History:
@@ -149,6 +152,8 @@ class History:
         base = self._disk.snapshot
         try:
             return await self._in_thread(self._replay, SnapshotMetadata(at, term, members))
+        except DirectoryDamaged as error:
+            raise _corrupt(error) from error
         except (OSError, StorageError, ValueError) as error:
             if self._disk.snapshot != base:
                 raise Refused(
@@ -173,6 +178,7 @@ class History:
             if newest is not None:
                 with closing(newest):
                     if newest.metadata.last_included_index <= at:
+                        newest.verify()
                         machine.restore(newest.path)
             replay(machine, self._disk.read, at)
             try:
@@ -194,3 +200,10 @@ class History:
             metadata.size,
             metadata.checksum,
         )
+
+
+def _corrupt(error: DirectoryDamaged) -> Refused:
+    return Refused(
+        f"this node's data is corrupt ({Damage.of(error)}). Run `raftctl log verify`, which waits"
+        " for the node's repair, and then try again"
+    )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import trio
 
-from raftd.errors import NoSuchEntry
+from raftd.errors import NoSuchEntry, Refused
 from raftd.node.admin.reports import LogEntry, LogInfo
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
@@ -13,6 +13,8 @@ from raftd.raft.log import Entry, EntryType
 from raftd.raft.membership import describe
 from raftd.scheduler.thread_limit import ThreadLimit
 from raftd.state_machine import replay, state_hash
+from raftd.storage.damage import Damage
+from raftd.storage.disk import DirectoryDamaged, NotInLog, StorageFailed
 from raftd.wire import record
 
 MAX_ENTRIES = 1000
@@ -53,7 +55,7 @@ class LogView:
         )
 
     async def entry(self, index: int) -> tuple[LogEntry, bytes]:
-        """Return one entry and its payload. Raises NoSuchEntry."""
+        """Return one entry and its payload. Raises NoSuchEntry, Refused."""
         log = self._state.log
         found = await self._read(index, 1) if log.first_index <= index <= log.last_index else []
         if not found:
@@ -71,10 +73,11 @@ class LogView:
         found: list[LogEntry] = []
         while first <= last:
             part = await self._read(first, last - first + 1)
-            if not part:
+            if part:
+                found += map(self.describe, part)
+                first = part[-1].index + 1
+            elif first >= self._state.log.first_index:
                 break
-            found += map(self.describe, part)
-            first = part[-1].index + 1
             if first <= last:
                 await trio.lowlevel.checkpoint()
                 first = max(first, self._state.log.first_index)
@@ -82,11 +85,22 @@ class LogView:
         return found
 
     async def _read(self, first: int, count: int) -> list[Entry]:
+        """Return some entries from `first` on, or none if that entry is gone. Raises Refused."""
         entries = self._state.log.slice(first, READ_BYTES)
-        if entries is None:
-            last = min(first + count - 1, self._state.persisted_index)
+        if entries is not None:
+            return list(entries[:count])
+        last = min(first + count - 1, self._state.persisted_index)
+        try:
             return await self._threads.in_thread(self._core.disk.read, first, last, READ_BYTES)
-        return list(entries[:count])
+        except NotInLog:
+            return []
+        except DirectoryDamaged as error:
+            raise Refused(
+                f"this node's log is corrupt ({Damage.of(error)}). Read the entry on another node."
+                " `raftctl log verify` reports whether this node has repaired its log"
+            ) from error
+        except StorageFailed as error:
+            raise Refused(f"{error}; run `raftctl doctor`") from error
 
     def state(self, index: int) -> str:
         if index <= self._applier.applied_index:

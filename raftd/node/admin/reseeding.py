@@ -24,7 +24,8 @@ from raftd.raft.persistent import SnapshotMetadata
 from raftd.raft.raft import Busy, NotLeader
 from raftd.raft.state import Role
 from raftd.scheduler.future import Future
-from raftd.storage.disk import SnapshotReader, StorageError
+from raftd.storage.damage import Damage
+from raftd.storage.disk import DirectoryDamaged, SnapshotReader, StorageError
 from raftd.wire.client_messages import FetchRequest, FetchResponse
 
 log = logging.getLogger("raftd.node")
@@ -151,6 +152,8 @@ class Reseeding:
             if not request.checksum:
                 await self._begin()
             return await self._read_chunk(request)
+        except DirectoryDamaged as error:
+            raise Refused(f"{Damage.of(error)}; try again") from error
         except (OSError, StorageError) as error:
             raise Refused(str(error)) from error
 

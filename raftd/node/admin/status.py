@@ -84,7 +84,8 @@ class Status:
         if request.probe:
             return self._core.scheduler.in_task(self._answer_probe, request.probe)
         report = self.report()
-        if report.failures or report.data_lost:  # or an older leader would return leadership
+        # An older leader would otherwise return leadership to this node.
+        if report.failures or self._health.lacks_data:
             report = msgspec.structs.replace(report, priority=0)
         return Future.done(ReportResponse(msgspec.msgpack.encode(report)))
 

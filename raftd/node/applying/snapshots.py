@@ -19,7 +19,7 @@ from raftd.raft.persistent import SnapshotMetadata
 from raftd.raft.progress import Mode
 from raftd.state_machine.features import NotSupported
 from raftd.state_machine.state_machine import StateLost
-from raftd.storage.disk import DiskFull, SnapshotRejected, StorageFailed
+from raftd.storage.disk import DirectoryDamaged, DiskFull, SnapshotRejected, StorageFailed
 from raftd.storage.received import Received
 
 POLL_INTERVAL = 0.1
@@ -28,8 +28,8 @@ RETRY_INTERVAL = 30.0
 """Seconds until the next attempt after a snapshot has failed."""
 _PAUSE = 1.0
 """Seconds to wait before the leader is asked to resend a chunk that could not be stored or used."""
-_SENDING_FACTOR = 8
-"""The factor by which the log may exceed its limit while a follower is receiving a snapshot."""
+_CATCH_UP_FACTOR = 8
+"""The factor by which the log may exceed its limit while a follower is catching up."""
 
 log = logging.getLogger("raftd.node")
 
@@ -44,9 +44,10 @@ class Snapshots:
     last.
 
     The newest `log_tail_bytes` of the log stay on disk, although the snapshot covers them, so that
-    a follower that lags only slightly can catch up without a snapshot. While the disk has no space
-    for a whole segment of the log, snapshots are taken as soon as they free something, and nothing
-    is kept.
+    a follower that lags only slightly can catch up without a snapshot. A leader postpones the
+    snapshot while a responsive follower needs older data, until the log has grown by
+    `_CATCH_UP_FACTOR` times its limit. While the disk has no space for a whole segment of the log,
+    snapshots are taken as soon as they free something, and nothing is kept.
     """
 
     def __init__(self, core: Core, applier: Applier) -> None:
@@ -78,10 +79,7 @@ class Snapshots:
         while True:
             await self._core.progressed.park()
             await trio.sleep(POLL_INTERVAL)
-            grown = self._disk.used_bytes - self._kept_bytes
-            factor = _SENDING_FACTOR if self._is_sending() else 1
-            early = 0.0 if self._kept_bytes else self._core.phase
-            if grown > self._log_bytes * (factor - early) or self._disk.is_short:
+            if self._is_due():
                 try:
                     await self.take()
                 except SnapshotFailed as error:
@@ -89,12 +87,52 @@ class Snapshots:
                     await trio.sleep(RETRY_INTERVAL)
                 self._kept_bytes = self._disk.used_bytes
 
-    def _is_sending(self) -> bool:
-        """Return whether a responsive follower is receiving the current snapshot. If a new snapshot
-        replaces it, the follower must start again."""
-        return any(
-            each.mode is Mode.SNAPSHOT and each.answers for each in self._state.progress.values()
-        )
+    def _is_due(self) -> bool:
+        if self._must_compact():
+            return True
+        if not self._has_grown_by(1):
+            return False
+        # A follower would have to start again with the new snapshot.
+        first_kept = min(self._first_kept(), self._applier.applied_index + 1)
+        return all(index >= first_kept for index in self._needed_by_followers())
+
+    def _must_compact(self) -> bool:
+        """Return whether the log must shrink even if a follower is catching up."""
+        return self._disk.is_short or self._has_grown_by(_CATCH_UP_FACTOR)
+
+    def _has_grown_by(self, factor: int) -> bool:
+        grown = self._disk.used_bytes - self._kept_bytes
+        early = 0.0 if self._kept_bytes else self._core.phase
+        return grown > self._log_bytes * (factor - early)
+
+    def _first_kept(self) -> int:
+        """Return the first entry of the tail that stays in the log after a snapshot."""
+        return min(self._state.log.tail_first_index, self._disk.tail_start(self._tail_bytes))
+
+    def _needed_by_followers(self) -> list[int]:
+        """Return the next entry that each responsive follower needs. If the log no longer has that
+        entry, the follower is receiving the snapshot."""
+        # On a slow link, single requests time out although the follower makes progress.
+        recently = trio.current_time() - self._state.settings.election_timeout[1]
+        indexes = []
+        for progress in self._state.progress.values():
+            if not progress.answers and progress.last_contact < recently:
+                continue
+            if progress.mode is Mode.REPLICATE:
+                indexes.append(progress.match_index + 1)
+            else:
+                indexes.append(progress.next_index)
+        return indexes
+
+    def _compact_index(self, snapshot_index: int) -> int:
+        """Return the last entry that the log drops after a snapshot up to `snapshot_index`."""
+        if self._disk.is_short:
+            return snapshot_index
+        first_index = self._state.log.first_index
+        kept = [self._first_kept(), snapshot_index + 1]
+        if not self._must_compact():
+            kept += [index for index in self._needed_by_followers() if index >= first_index]
+        return max(first_index, min(kept)) - 1
 
     async def take(self) -> None:
         """Take a snapshot of the applied state, unless there is one. Raises SnapshotFailed."""
@@ -138,16 +176,12 @@ class Snapshots:
         if metadata is None or index <= self._state.snapshot.last_included_index:
             await self._in_thread(self._disk.remove_snapshot, path)
             return
-        state = self._state
         try:
             metadata = await self._in_thread(self._disk.adopt_snapshot, path, metadata)
         except DiskFull as error:
             await self._in_thread(self._disk.remove_snapshot, path)
             raise SnapshotFailed(str(error)) from error
-        kept = min(state.log.tail_first_index, self._disk.tail_start(self._tail_bytes))
-        if self._disk.is_short:
-            kept = index + 1
-        compact_index = max(state.log.base_index, min(index, kept - 1))
+        compact_index = self._compact_index(index)
         self._raft.snapshot_taken(metadata, compact_index)
         await self._in_thread(self._disk.compact, compact_index)
         log.info(
@@ -156,6 +190,18 @@ class Snapshots:
             index,
             self._disk.first_index,
         )
+
+    async def compact(self, index: int) -> None:
+        """Delete the log up to `index` as far as the snapshot covers it, even if a follower needs
+        those entries. Raises StorageFailed."""
+        async with self.taking:
+            # During an installation, the algorithm's snapshot is newer than the one on disk.
+            covered = min(
+                self._disk.snapshot.last_included_index, self._state.snapshot.last_included_index
+            )
+            index = min(index, covered)
+            self._raft.compact(index)
+            await self._in_thread(self._disk.compact, index)
 
     def describe(self, index: int) -> SnapshotMetadata | None:
         """Return the metadata of a snapshot up to `index`, or None if it is of no use."""
@@ -176,12 +222,17 @@ class Snapshots:
     # ---- sent to a follower
 
     async def fill(self, request: InstallSnapshotRequest) -> InstallSnapshotRequest | None:
-        """Return the request with its chunk of data, or None if the snapshot no longer exists."""
+        """Return the request with its chunk of data, or None if the snapshot is corrupt or no
+        longer exists."""
         if self._disk.snapshot.last_included_index != request.last_included_index:
+            return None
+        if self._disk.snapshot_file in self._core.health.damage:
             return None
         size = min(self._state.settings.snapshot_chunk_bytes, request.size - request.offset)
         try:
             data = await self._in_thread(self._disk.read_snapshot, request.offset, size)
+        except DirectoryDamaged:
+            return None  # raftd.node.integrity replaces the snapshot
         except StorageFailed as error:
             if error.errno != ENOENT:
                 raise

@@ -95,6 +95,12 @@ class Recorder:
         if not self._repeats("clone"):
             self._add("clone", text=f"a copy of {name} at {address}")
 
+    def repaired(self, text: str) -> None:
+        """Record that corrupt files were replaced. The event has term 0, because raftctl 0.6.0
+        takes an event of an unknown kind for the end of the node's part in that term."""
+        if not self._repeats("repaired", term=0):
+            self._add("repaired", term=0, text=text)
+
     # ---- leaders
 
     def roles_changed(self) -> None:
@@ -257,15 +263,19 @@ class Recorder:
 
     # ---- events
 
-    def _repeats(self, kind: str) -> bool:
-        now_ms, term = self._core.wall_clock() * 1000, self._state.current_term
+    def _repeats(self, kind: str, term: int | None = None) -> bool:
+        now_ms = self._core.wall_clock() * 1000
+        if term is None:
+            term = self._state.current_term
         alike = (each for each in self.events if each.kind == kind and each.term == term)
         return sum(abs(now_ms - each.time_ms) < _DAY_MS for each in alike) >= MAX_REPEATS
 
-    def _add(self, kind: str, term: int = 0, text: str = "", **fields: Any) -> None:
+    def _add(self, kind: str, term: int | None = None, text: str = "", **fields: Any) -> None:
         text = text[:_TEXT_LENGTH].encode(errors="replace").decode()
         now_ms = int(self._core.wall_clock() * 1000)
-        event = RecordedEvent(kind, now_ms, term or self._state.current_term, text=text, **fields)
+        if term is None:
+            term = self._state.current_term
+        event = RecordedEvent(kind, now_ms, term, text=text, **fields)
         self.events.append(event)
         self.on_event(event)
 

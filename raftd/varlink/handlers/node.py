@@ -58,6 +58,15 @@ class NodeCalls(MembersAndClients):
         entry, payload = await self._cluster.log_entry(index, caller=call.caller)
         return {"entry": entry, "payload": payload}
 
+    async def verify_log(self, call: Call) -> Reply:
+        async def send_progress(done_bytes: int, total_bytes: int) -> None:
+            if call.send is not None:
+                await call.send({"done_bytes": done_bytes, "total_bytes": total_bytes})
+
+        result = await self._cluster.verify_log(send_progress, caller=call.caller)
+        size = result.size_bytes
+        return {"done_bytes": size, "total_bytes": size, "verification": result}
+
     async def read_log(
         self, call: Call, first: int | None, count: int | None, follow: bool | None
     ) -> Reply:

@@ -181,6 +181,9 @@ class Machine:
     def check(self) -> None:
         """Nothing damages it."""
 
+    def find_corruption(self) -> None:
+        """Nothing damages it."""
+
     def interrupt(self) -> None:
         """Nothing takes long."""
 

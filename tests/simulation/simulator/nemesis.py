@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from raftd.state_machine.features import SUPPORTED
 from tests.raftd.storage.simulation import SimulatedFiles
+from tests.simulation.simulator import flips
 from tests.simulation.simulator.coincidences import Coincidences
 from tests.simulation.simulator.host import Host
 
@@ -241,13 +242,16 @@ class Nemesis:
         self.later(mend, seconds)
 
     def _bit_rot(self) -> None:
-        """Of a minority at most; found when the node starts, or never."""
+        """Flip a bit on a host that is running or off. At most a minority is ever affected."""
         world = self._world
         host = self.victim()
         broken = [each.name for each in world.nodes.values() if each.rotten]
         if host.rotten or len(broken) >= (len(world.nodes) - 1) // 2 or not host.lives:
             return
         world.count("bit rot")
+        is_running = host.process is not None and self._random.random() < 0.6
+        if is_running and flips.in_running_node(host.process, self._random):
+            return
         world.hosts.kill(host, power=True, what="loses power")
         host.machine = None  # made anew at the next start, from what may be broken
         host.rotten = True

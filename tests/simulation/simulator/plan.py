@@ -18,12 +18,14 @@ from raftd.api.leases import renewer
 from raftd.node.admin import checks
 from raftd.node.applying import applier, upkeep
 from raftd.node.core import NodeSettings
+from raftd.node.integrity import monitor
 from raftd.node.peers import exchange
 from raftd.node.requests import lease_times, leases, queries
 from raftd.node.sessions import expiry, voter
 from raftd.raft.state import Settings
 from raftd.state_machine import features, readers
 from raftd.state_machine.kv import history
+from raftd.storage import verification
 
 FAULTS = (
     "drop",
@@ -123,6 +125,9 @@ class Plan(msgspec.Struct, frozen=True):
     """Whether a copy of a member starts at the end: see clones.py."""
     spares: bool = False
     """Whether a node that is called safe to stop is stopped at the end: see spares.py."""
+    corruption: bool = False
+    """Whether bits flip in the files of running nodes at the end: see corruption.py."""
+    verification_interval: float = monitor.INTERVAL_S
 
     def address(self, name: str, port: int = 1) -> str:
         return f"{'tls+' if self.tls else ''}tcp://{name}:{port}"
@@ -153,6 +158,9 @@ class Plan(msgspec.Struct, frozen=True):
             (readers, "perf_counter", float),
             (upkeep, "POLL_INTERVAL", 10.0),
             (checks, "_DAY", 4 * self.check_interval),
+            (monitor, "INTERVAL_S", self.verification_interval),
+            (monitor, "LAST_RETRY_S", 4.0),
+            (verification, "PIECE", 2048),
             *(self._of_leases if self.lockers and not self.slewed else ()),
             *(self._of_grace if self.grace != lease_times.GRACE else ()),
             *(self._of_watches if self.watchers else ()),
@@ -310,7 +318,10 @@ def plan(seed: int) -> Plan:
         holders=seed % 16 in {0, 4, 6, 8, 12} and seed % 3 != 1 and "bit rot" not in rates,
         spares=seed % 2 == 1 and "bit rot" not in rates,
         clone=seed % 4 == 0 and "bit rot" not in rates,
+        corruption=seed % 2 == 0 and "bit rot" not in rates,
     )
+    if "bit rot" in rates or seed % 10 == 0:
+        chosen = msgspec.structs.replace(chosen, verification_interval=2.0)
     if seed % 4 == 1:
         chosen = _with_lasting_faults(chosen)
     if seed % 8 == 2:

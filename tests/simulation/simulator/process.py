@@ -25,6 +25,7 @@ from raftd.raft.update import Outgoing, Update
 from raftd.scheduler.future import Future
 from raftd.state_machine.replay import ID_IN_RECORD
 from raftd.state_machine.state_machine import Committed
+from raftd.storage.damage import Damage
 from raftd.storage.disk import Disk, DiskFull
 from raftd.transport.trust import VerifiedPeer
 from tests.raftd.storage.simulation import Crashed
@@ -34,6 +35,7 @@ from tests.simulation.simulator.host import NOON, Host
 from tests.simulation.simulator.machine import Machine
 from tests.simulation.simulator.network import Port
 from tests.simulation.simulator.threads import Killed, SimulatedScheduler
+from tests.simulation.simulator.violation import Violation
 from tests.simulation.simulator.virtual_time import own_clock
 
 if TYPE_CHECKING:
@@ -167,6 +169,17 @@ class Process:
                     world.count("entries refused")
                 send(outgoing)
 
+        integrity = self.node.integrity
+        note = integrity._note
+
+        def check_damage(damage: Damage) -> None:
+            if not self.host.rotten:
+                world.fail(Violation("damage is no false alarm", f"{self.name}: {damage}"))
+            if damage.file not in self.node.core.health.damage:
+                world.count("bit rot found by a running node")
+            note(damage)
+
+        integrity._note = check_damage  # type: ignore[method-assign]
         raft.take_update = look  # type: ignore[method-assign]
         exchange.send = check  # type: ignore[method-assign]
         with world.judging:

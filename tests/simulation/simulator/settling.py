@@ -30,7 +30,7 @@ KEY = b"speed"
 
 async def settle(world: World) -> None:
     """Raises Violation."""
-    await _catch_up(world)
+    await catch_up(world)
     _compare_states(world)
     try:
         await _check_speed(world)
@@ -38,7 +38,7 @@ async def settle(world: World) -> None:
         raise Violation(QUICK, f"a call fails: {error}") from error
 
 
-async def _catch_up(world: World) -> None:
+async def catch_up(world: World) -> None:
     """Liveness: everybody catches up, writes and reads work, within the stated time."""
     end = world.now + world.plan.liveness
     probe = Client(world, len(world.clients))

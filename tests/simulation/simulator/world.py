@@ -148,7 +148,8 @@ class World:
         with self._telling(), Patches() as patches:
             for module, name, value in self.plan.constants:
                 patches.set(module, name, value)
-            more = 500 if self.plan.lasting or self.plan.degraded or self.plan.spares else 60
+            plan = self.plan
+            more = 500 if plan.lasting or plan.degraded or plan.spares or plan.corruption else 60
             end = self.plan.duration + 2 * self.plan.liveness + more
             try:
                 virtual_time.run(self.plan.seed, end, self._run)
@@ -241,6 +242,10 @@ class World:
             from tests.simulation.scenarios import spares  # noqa: PLC0415 - it imports this
 
             await spares.check(self)
+        if plan.corruption:
+            from tests.simulation.scenarios import corruption  # noqa: PLC0415 - it imports this
+
+            await corruption.check(self)
 
     async def _clone_one(self) -> None:
         """Only a node that has applied feature level 3 asks."""

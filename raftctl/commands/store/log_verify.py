@@ -1,0 +1,76 @@
+"""`raftctl log verify`: checks the log and the snapshot of a running node."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import click
+
+from raftctl.output.command_session import CommandSession
+from raftctl.output.progress import Bar
+from raftctl.parsing.options import Command, pass_session
+from raftd.client.protocol import NODE
+from raftd.ha.base import formats
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+
+
+@click.command(
+    cls=Command,
+    examples="""
+    raftctl log verify
+    raftctl log verify -o json | jq .damage
+    """,
+)
+@pass_session
+def verify(session: CommandSession) -> int:
+    """Check this node's log and snapshot for corruption.
+
+    The node reads the files from its disk while it keeps running, and verifies every checksum. It
+    also does this automatically once a day. If a file is corrupt, the node replaces the file with a
+    new snapshot of its state if that is safe, and the command waits for the result.
+
+    Exits with status 1 if it finds corruption, even if the node has repaired it. The command does
+    not check the state database or other nodes, and works without a quorum.
+    """
+    result = _request(session)
+    if session.json:
+        session.printer.json(result)
+    else:
+        session.printer.lines(_describe(result))
+    return ExitCode.FAILED if result["damage"] else ExitCode.OK
+
+
+def _request(session: CommandSession) -> Mapping[str, Any]:
+    """Return the node's result, and show its progress in the meantime. Raises Failure."""
+    bar = None
+    for reply in session.stream(f"{NODE}.VerifyLog"):
+        bar = bar or Bar(reply["total_bytes"])
+        bar.show(reply["done_bytes"])
+        result: Mapping[str, Any] | None = reply.get("verification")
+        if result is not None:
+            return result
+    raise Failure("invalid response from the daemon: the result is missing")
+
+
+def _describe(result: Mapping[str, Any]) -> Iterator[str]:
+    count = result["segments"]
+    files = "1 segment" if count == 1 else f"{count} segments"
+    if result["snapshot_index"]:
+        files += f" and the snapshot up to entry {result['snapshot_index']}"
+    yield f"Checked {files}, {formats.size(result['size_bytes'])}."
+    if not result["damage"]:
+        yield "No corruption found."
+        return
+    for damage in result["damage"]:
+        place = damage["file"]
+        if damage["offset"] is not None:
+            place += f", byte {damage['offset']}"
+        yield f"Corrupt: {place}: {damage['reason']}."
+    if result["repaired"]:
+        yield "The node has repaired its data, and its files are intact now."
+        yield "Check this host's disk and memory, because the fault may recur."
+    else:
+        yield f"The node cannot repair its data: {result['why_not_repaired']}."
+        yield "Do not stop the node, because it would not start again. It retries automatically."

@@ -1,0 +1,237 @@
+"""`Integrity` tracks the corruption in this node's log and snapshot, and starts its repair.
+
+Damage becomes known through a verification, or through any read of the files. It is reported as
+`next-start-fails` until a complete verification that began later has not found it again.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
+
+import msgspec
+import trio
+
+from raftd.errors import Refused
+from raftd.findings import Fact
+from raftd.journal import events
+from raftd.node.core import Core
+from raftd.node.events.recorder import Recorder
+from raftd.node.integrity.repair import NotRepaired, Repair
+from raftd.storage.damage import Damage
+from raftd.storage.verification import Verification
+
+log = logging.getLogger("raftd.storage")
+
+INTERVAL_S = 86_400.0
+"""The time between two routine verifications. A start has just verified everything."""
+ROUTINE_PAUSE_S = 0.1
+"""The pause after each step of a routine verification, which limits it to 10 MiB/s."""
+FIRST_RETRY_S = 2.0
+LAST_RETRY_S = 600.0
+"""The time between two attempts at a repair doubles from FIRST_RETRY_S to LAST_RETRY_S."""
+
+OnProgress = Callable[[int, int], Awaitable[None]]
+"""Receives the number of bytes that were checked, and the total."""
+
+
+class DamageReport(msgspec.Struct, frozen=True):
+    file: str
+    reason: str
+    offset: int | None
+
+
+class VerificationReport(msgspec.Struct, frozen=True):
+    """The result of a verification on request. io.raftd.Node.varlink describes the fields."""
+
+    segments: int
+    snapshot_index: int
+    size_bytes: int
+    damage: tuple[DamageReport, ...]
+    repaired: bool
+    why_not_repaired: str | None
+
+
+class Integrity:
+    """Only `run` repairs, so a client that disconnects cannot interrupt a repair."""
+
+    def __init__(self, core: Core, repair: Repair, recorder: Recorder) -> None:
+        self._core = core
+        self._health = core.health
+        self._damage = core.health.damage
+        self._in_thread = core.scheduler.in_thread
+        self._repair = repair
+        self._recorder = recorder
+        self._requests = trio.Lock()
+        """Lets only one client verify at a time."""
+        self._may_be_more = False
+        """Whether a read has found damage since the last verification began."""
+        self._repair_wanted = trio.Event()
+        self._next_attempt = trio.Event()
+        """Set at the end of the next attempt at a repair that begins."""
+        core.disk.on_damage = self._found_in_thread
+
+    def facts(self) -> Iterator[Fact]:
+        if not self._damage:
+            return
+        faults = _summary(list(self._damage.values()))
+        cause = f"the node would not come back after a restart: its data is corrupt ({faults}). "
+        if self._health.unrepaired is None:
+            cause += "The node is repairing the data, so do not stop it"
+        else:
+            cause += f"Do not stop the node. It cannot repair the data: {self._health.unrepaired}"
+        yield Fact("next-start-fails", cause, "raftctl log verify", never_muted=True)
+
+    async def run(self) -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._verify_routinely)
+            await self._repair_when_needed()
+
+    # ---- verifications
+
+    async def verify(self, on_progress: OnProgress) -> VerificationReport:
+        """Verify the files for a client, and wait for an attempt to repair any damage. Raises
+        Refused."""
+        async with self._requests:
+            try:
+                checked = await self._verify(on_progress)
+            except OSError as error:
+                raise Refused(f"cannot verify the files: {error}; run `raftctl doctor`") from error
+        why_not_repaired = None
+        if checked.damage:
+            self._repair_wanted.set()
+            await self._next_attempt.wait()
+            why_not_repaired = self._health.unrepaired
+        return VerificationReport(
+            segments=checked.segment_count,
+            snapshot_index=checked.snapshot_index,
+            size_bytes=checked.total_bytes,
+            damage=tuple(map(_report, checked.damage)),
+            repaired=bool(checked.damage) and why_not_repaired is None,
+            why_not_repaired=why_not_repaired,
+        )
+
+    async def _verify_routinely(self) -> None:
+        # Members that have started together verify at different times.
+        await trio.sleep(INTERVAL_S * (1 - self._core.phase / 2))
+        while True:
+            next_time = trio.current_time() + INTERVAL_S
+            try:
+                checked = await self._verify(pause_s=ROUTINE_PAUSE_S)
+            except OSError as error:
+                log.warning("cannot verify the log and the snapshot: %s", error)
+            else:
+                if checked.damage:
+                    self._repair_wanted.set()
+            await trio.sleep_until(next_time)
+
+    async def _verify(
+        self, on_progress: OnProgress | None = None, pause_s: float = 0.0
+    ) -> Verification:
+        """Check all files, and update the known damage with the result. Raises OSError."""
+        known_before = dict(self._damage)
+        verification = self._core.disk.verification()
+        try:
+            while await self._step(verification, pause_s):
+                if on_progress is not None:
+                    await on_progress(verification.done_bytes, verification.total_bytes)
+        except BaseException:
+            for damage in verification.damage:
+                self._found_by_read(damage)
+            raise
+        finally:
+            await self._in_thread(verification.close)
+        for damage in verification.damage:
+            self._note(damage)
+        for file, damage in known_before.items():
+            # `_note` stores a new object, so this is false if the damage was found again.
+            if self._damage.get(file) is damage:
+                del self._damage[file]
+        if not self._damage:
+            self._health.set_unrepaired(None)
+        return verification
+
+    async def _step(self, verification: Verification, pause_s: float) -> bool:
+        """Run one step. Then leave the disk and the processor to the node for at least as long."""
+        began = trio.current_time()
+        has_more = await self._in_thread(verification.step)
+        if has_more:
+            await trio.sleep(max(pause_s, trio.current_time() - began))
+        return has_more
+
+    # ---- damage
+
+    def _found_in_thread(self, damage: Damage) -> None:
+        self._core.scheduler.next(partial(self._found_by_read, damage))
+
+    def _found_by_read(self, damage: Damage) -> None:
+        if damage.file not in self._damage:
+            self._may_be_more = True
+            self._repair_wanted.set()
+        self._note(damage)
+
+    def _note(self, damage: Damage) -> None:
+        if damage.file not in self._damage:
+            log.error("found corrupt data: %s", damage, extra=events.fields("damage-found"))
+        self._damage[damage.file] = damage
+
+    # ---- repairs
+
+    async def _repair_when_needed(self) -> None:
+        retry_s = FIRST_RETRY_S
+        while True:
+            with trio.move_on_after(retry_s if self._damage else math.inf):
+                await self._repair_wanted.wait()
+            self._repair_wanted = trio.Event()
+            attempt, self._next_attempt = self._next_attempt, trio.Event()
+            try:
+                await self._attempt_repair()
+            except NotRepaired as error:
+                self._report_failure(str(error))
+                retry_s = min(2 * retry_s, LAST_RETRY_S)
+            except OSError as error:
+                self._report_failure(f"its files cannot be verified ({error})")
+                retry_s = min(2 * retry_s, LAST_RETRY_S)
+            else:
+                retry_s = FIRST_RETRY_S
+            attempt.set()
+
+    async def _attempt_repair(self) -> None:
+        """Replace the corrupt files, and verify the result. Raises NotRepaired, OSError."""
+        if self._may_be_more:
+            self._may_be_more = False
+            await self._verify()
+        damage = list(self._damage.values())
+        if not damage:
+            return
+        await self._repair.replace(damage)
+        checked = await self._verify()
+        if checked.damage:
+            raise NotRepaired("its files are corrupt again after a repair; check the disk")
+        self._health.set_unrepaired(None)
+        faults = _summary(damage)
+        self._recorder.repaired(faults)
+        log.warning(
+            "repaired corrupt data (%s) with a snapshot up to entry %d; check the disk",
+            faults,
+            checked.snapshot_index,
+        )
+
+    def _report_failure(self, reason: str) -> None:
+        if not self._damage:
+            return  # a client's verification has just found the files intact
+        if reason != self._health.unrepaired:
+            log.error("this node cannot repair its corrupt data: %s", reason)
+        self._health.set_unrepaired(reason)
+
+
+def _summary(damage: list[Damage]) -> str:
+    if len(damage) == 1:
+        return str(damage[0])
+    return f"{damage[0]}, and {len(damage) - 1} more"
+
+
+def _report(damage: Damage) -> DamageReport:
+    return DamageReport(str(damage.file), damage.reason, damage.offset)
