@@ -1,7 +1,9 @@
-"""A node repairs an incomplete write after a crash, and refuses to start with other corruption."""
+"""A node repairs an incomplete write after a crash, and corrupt files while it runs. It refuses
+to start with other corruption."""
 
 from __future__ import annotations
 
+import json
 import signal
 from pathlib import Path
 
@@ -9,6 +11,7 @@ from tests.support.daemons.cluster import STEADY, Cluster
 from tests.support.daemons.load import read_back
 from tests.support.daemons.node import Node
 from tests.support.history import Recorder
+from tests.system.large_verification import start_verification
 from tests.system.tracing import Trace, require_strace
 
 WRITES = "pwrite64,pwritev,pwritev2,fdatasync"
@@ -99,6 +102,24 @@ def test_a_node_refuses_to_start_with_a_corrupt_term_and_vote() -> None:
         assert "hard-state" in node.log_of_this_life
         file.write_bytes(data)
         cluster.start()
+
+
+def test_a_running_node_repairs_a_corrupt_log_and_starts_again() -> None:
+    with Cluster(1).start() as cluster:
+        node = cluster["node1"]
+        cluster.wait_until_writable(node, "key", "x" * 500)
+        segment = _newest_segment(node)
+        with segment.open("r+b") as file:
+            file.seek(file.read().index(b"x" * 500))
+            file.write(b"y")
+        with start_verification(node) as command:
+            result = json.loads(command.communicate()[0])
+        assert (command.returncode, result["repaired"]) == (1, True)
+        assert [damage["file"] for damage in result["damage"]] == [str(segment)]
+        assert "repaired corrupt data" in node.log_of_this_life
+        node.stop()
+        cluster.start()
+        assert read_back(node, ["key"], Recorder()) == {"key": "x" * 500}
 
 
 def test_a_deleted_state_is_rebuilt_from_the_log() -> None:

@@ -152,7 +152,7 @@ def test_files_that_are_written_or_deleted_meanwhile_cause_no_false_alarm(
 
 
 def test_a_frame_that_is_being_written_causes_no_false_alarm() -> None:
-    files, disk = specimen()
+    _, disk = specimen()
     checked = disk.verification()
     segment = disk._wal.segments_in_use()[-1]
     before = segment.used

@@ -23,6 +23,7 @@ from raftd.node.admin.reports import (
     QuorumReport,
     SnapshotInfo,
 )
+from raftd.node.integrity.monitor import DamageReport, VerificationReport
 from raftd.node.node import Node
 from raftd.raft.changes import (
     AddMember,
@@ -259,6 +260,12 @@ class FakeNode:
         count = min(count, 1000)
         start = max(0, len(self.log) - count) if first is None else max(first, 1) - 1
         return self.log[start : start + count]
+
+    async def verify_log(self, on_progress) -> VerificationReport:
+        await self._checkpoint()
+        await on_progress(1024, 4096)
+        damage = DamageReport("/data/wal/1.seg", "the file is missing", None)
+        return VerificationReport(1, 0, 4096, (damage,), repaired=True, why_not_repaired=None)
 
     async def take_snapshot(self) -> SnapshotInfo:
         await self._checkpoint()

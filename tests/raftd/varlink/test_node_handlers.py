@@ -36,6 +36,18 @@ async def test_the_status_the_version_and_log_entries_are_returned(
     assert answer == ("Node.NoSuchEntry", {"index": 3, "first_index": 1, "last_index": 2})
 
 
+async def test_a_verification_reports_its_progress_only_to_a_stream(socket: Socket) -> None:
+    result = await socket.call("Node.VerifyLog")
+    assert result["verification"]["damage"][0]["file"] == "/data/wal/1.seg"
+    progress = []
+
+    async def send(reply):
+        progress.append(checked("io.raftd.Node.VerifyLog", reply))
+
+    assert await socket.call("Node.VerifyLog", Call(Caller(4242), send=send)) == result
+    assert progress == [{"done_bytes": 1024, "total_bytes": 4096}]
+
+
 async def indexes(socket: Socket, **parameters: Any) -> list[int]:
     reply = await socket.call("Node.ReadLog", **parameters)
     return [entry["index"] for entry in reply["entries"]]
