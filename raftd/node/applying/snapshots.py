@@ -110,15 +110,17 @@ class Snapshots:
         return min(self._state.log.tail_first_index, self._disk.tail_start(self._tail_bytes))
 
     def _needed_by_followers(self) -> list[int]:
-        """Return the next entry that each responsive follower needs. If the log no longer has that
-        entry, the follower is receiving the snapshot."""
+        """Return the next entry that each responsive follower needs, or 0 for a follower that is
+        receiving the snapshot."""
         # On a slow link, single requests time out although the follower makes progress.
         recently = trio.current_time() - self._state.settings.election_timeout[1]
         indexes = []
         for progress in self._state.progress.values():
             if not progress.answers and progress.last_contact < recently:
                 continue
-            if progress.mode is Mode.REPLICATE:
+            if progress.mode is Mode.SNAPSHOT:
+                indexes.append(0)
+            elif progress.mode is Mode.REPLICATE:
                 indexes.append(progress.match_index + 1)
             else:
                 indexes.append(progress.next_index)

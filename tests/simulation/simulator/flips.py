@@ -16,7 +16,7 @@ def in_running_node(process: Process, random: Random) -> Path | None:
     files = process.host.files
     # A snapshot that was just verified is restored from the page cache, which does not rot.
     is_restoring = process.applied_index < disk.snapshot.last_included_index
-    if files.has_unsynced or is_restoring or process.node.snapshots.taking.locked():
+    if is_restoring or process.node.snapshots.taking.locked():
         return None
     segment = random.choice(disk.segments())
     path = disk.path / "wal" / segment.file
@@ -24,6 +24,8 @@ def in_running_node(process: Process, random: Random) -> Path | None:
     if disk.snapshot_file is not None and random.random() < 0.4:
         path = disk.snapshot_file.with_suffix(random.choice((".snap", ".snap", ".meta")))
         size = files.size(path)
+    if files.seen[path].pending:
+        return None
     offset = random.randrange(size)
     process.host.rotten = True
     files.flip(path, offset, random.randrange(8))
