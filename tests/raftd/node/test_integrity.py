@@ -43,15 +43,15 @@ async def verify(host: Host):
     return await host.node.verify_log(ignore_progress)
 
 
-async def cause(host: Host) -> str | None:
-    """Return the cause of the node's finding `next-start-fails`."""
+async def cause(host: Host) -> str:
+    """Return the cause of the node's finding `next-start-fails`, or an empty string."""
     status = await host.node.status(timeout=1)
     for finding in status.findings:
         if (finding.code, finding.subject) == ("next-start-fails", host.name):
             assert finding.blocks_reboot
             assert finding.never_muted
             return finding.cause
-    return None
+    return ""
 
 
 def repairs(host: Host) -> list[str]:
@@ -78,7 +78,7 @@ async def test_a_corrupt_segment_is_replaced_by_a_snapshot(
         assert [damage.file for damage in result.damage] == [str(path)]
         assert (result.repaired, result.why_not_repaired) == (True, None)
         assert not path.exists()
-        assert await cause(host) is None
+        assert await cause(host) == ""
         assert [path.name in text for text in repairs(host)] == [True]
         await restart_without_state(host)
         assert await host.get("early", timeout=30) == "a value to damage"
@@ -103,7 +103,7 @@ async def test_damage_that_a_read_finds_is_reported_until_it_is_verified_again(
         assert "is repairing" in await cause(host)
         last_verification.release()
         await until(lambda: repairs(host))
-        assert await cause(host) is None
+        assert await cause(host) == ""
 
 
 async def test_the_node_verifies_its_files_without_a_request(
