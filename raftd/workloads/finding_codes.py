@@ -84,6 +84,7 @@ CODES = {
     "member-problem": Kind(Subject.MEMBER, WARNING),
     "link-down": Kind(Subject.MEMBER, WARNING),
     "link-blocked": Kind(Subject.MEMBER, WARNING, Blocks.INVOLVED_HOSTS, Effect.REFUSES_BOTH),
+    "address-outdated": Kind(Subject.MEMBER, WARNING),
     "next-start-fails": Kind(Subject.MEMBER, WARNING, Blocks.INVOLVED_HOSTS, Effect.REFUSES_BOTH),
     "next-start-unknown": Kind(Subject.MEMBER, WARNING),
     "leader-degraded": Kind(Subject.MEMBER, WARNING),
