@@ -5,6 +5,7 @@ from __future__ import annotations
 import ipaddress
 
 from raftd.config import settings
+from raftd.wire import address
 
 DEFAULT_PORT = 7001
 
@@ -13,6 +14,18 @@ def encrypted(place: str) -> str:
     """Expand a short address to a tls+tcp:// address. Raises InvalidSetting."""
     host, port = split(place)
     return settings.dialable_url(f"tls+tcp://{host}:{DEFAULT_PORT if port is None else port}")
+
+
+def changed(place: str, current: str) -> str:
+    """Expand a short address for a member whose address is `current`, which may be empty.
+
+    The member keeps its scheme and, unless `place` has one, its port. Raises InvalidSetting."""
+    if not current or current.startswith(address.IPC):
+        return encrypted(place)
+    old = address.parse(current)
+    host, port = split(place)
+    scheme = "tls+tcp" if old.is_encrypted else "tcp"
+    return settings.dialable_url(f"{scheme}://{host}:{old.port if port is None else port}")
 
 
 def split(place: str) -> tuple[str, int | None]:

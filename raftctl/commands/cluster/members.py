@@ -34,6 +34,7 @@ raftctl members
 raftctl members -o json | jq -r '.members[].address'
 """
 _ADD = f"raftctl members add node4 host4\nraftctl members add node4 {_URL} > node4.toml"
+_SET_ADDRESS = f"raftctl members set-address node3 host4\nraftctl members set-address node3 {_URL}"
 _REMOVE = "raftctl members remove node3 --dry-run"
 
 
@@ -193,7 +194,7 @@ def replace(session: CommandSession, /, old: str, new: str, address: str, **opti
     _change(session, "replace", old, done, new_name=new, address=address, **options)
 
 
-@members.command("set-address", examples=f"raftctl members set-address node3 {_URL}")
+@members.command("set-address", examples=_SET_ADDRESS)
 @click.argument("name", shell_complete=complete_members)
 @click.argument("address")
 @_changes
@@ -201,11 +202,12 @@ def replace(session: CommandSession, /, old: str, new: str, address: str, **opti
 def set_address(session: CommandSession, /, name: str, address: str, **options: bool) -> None:
     """Change the address of a member.
 
-    ADDRESS is tls+tcp://HOST:PORT or tcp://HOST:PORT. With tcp://, traffic is not encrypted, and
-    anyone who can reach the port has full control of the cluster.
+    ADDRESS is HOST, HOST:PORT, tls+tcp://HOST:PORT or tcp://HOST:PORT. If you omit the scheme or
+    the port, the member keeps its current one. With tcp://, traffic is not encrypted, and anyone
+    who can reach the port has full control of the cluster.
 
     The node listens on the address in its own configuration file. Edit that file first, then run
-    this command, and then restart the node.
+    this command, and then restart the node. A node that already runs at ADDRESS needs no restart.
     """
     done = f"the other nodes now connect to {{name}} at {address}"
     _change(session, "set_address", name, done, address=address, **options)

@@ -9,7 +9,7 @@ import msgspec
 from raftd import pem
 from raftd.api.base.access import Action, Caller, check
 from raftd.api.base.limits import STATUS_TIMEOUT_MS
-from raftd.config import join, shared
+from raftd.config import join, settings, shared, short_address
 from raftd.errors import Invalid, NoSuchMember, Refused
 from raftd.node.admin.members import checked
 from raftd.node.admin.reports import ChangeReport
@@ -40,8 +40,8 @@ class Members:
         assert not isinstance(change, RevokeCertificates | KeyChange)
         name = change.name
         try:
-            change = checked(change)
-        except Refused as error:
+            change = checked(self._expanded(change))
+        except (settings.InvalidSetting, Refused) as error:
             raise Invalid(str(error)) from None
         report = await self._node.change_members(
             change, dry_run=dry_run, force=force, timeout=timeout
@@ -58,6 +58,13 @@ class Members:
             )
         warnings = (*report.warnings, *await self._about_encryption(change, name, report))
         return msgspec.structs.replace(report, warnings=warnings), file
+
+    def _expanded(self, change: Change) -> Change:
+        """Return the change with a URL instead of HOST or HOST:PORT. Raises InvalidSetting."""
+        if not isinstance(change, SetAddress) or "://" in change.address:
+            return change
+        current = self._node.core.state.configuration.addresses.get(change.name, "")
+        return SetAddress(change.name, short_address.changed(change.address, current))
 
     async def revoke_certificates(self, revoked: str, *, caller: Caller, timeout: float) -> int:
         """Make all nodes reject the certificates in this list (PEM). Returns the entry's index."""
