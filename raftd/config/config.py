@@ -66,8 +66,8 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
     """Empty if the node opens no port for other nodes."""
     advertise: str
     members: dict[str, str]
-    """The initial members, name -> address. They are only used to create the data directory. A
-    single node may have an empty address."""
+    """The initial members, name -> address. They are used to create the data directory, and to
+    find members that have moved. A single node may have an empty address."""
     cluster: str = ""
     join: Join | None = None
     """Set only for a node that was added to an existing cluster."""

@@ -127,7 +127,7 @@ class NextStart:
             return
         running = self._running
         changes = [(config.name, config.listen, running.listen)]
-        # The other members' addresses in the file apply only until the first membership change.
+        # The other members' addresses in the file come first only until a membership change.
         if members == self._initial:
             for name, url in config.members.items():
                 changes.append((name, url, running.members.get(name, "")))

@@ -49,7 +49,7 @@ class Spares:
         address = None
         if regular.dialer is not None and not regular.dialer.host.address.path and is_needed():
             with trio.move_on_after(PROBE_TIMEOUT), suppress(NotConnected, OSError):
-                address = await _probe(regular.dialer.host)
+                address = await reachable_address(regular.dialer.host)
         if address is None or not is_needed():
             return False
         self.close(name)
@@ -65,7 +65,7 @@ class Spares:
             self.peers.pop(name).close()
 
 
-async def _probe(host: ResolvedHost) -> Address:
+async def reachable_address(host: ResolvedHost) -> Address:
     """Return the address with an IP that is reachable now. Raises NotConnected, OSError."""
     with await host.connect(rotate=False) as sock:
         if not host.address.is_encrypted:

@@ -28,6 +28,7 @@ from raftd.transport.dialers import Dialer, TlsDialer, open_tls
 from raftd.transport.errors import AddressInUse, CannotListen, NotConnected, Unreachable
 from raftd.transport.peer import Peer
 from raftd.transport.server import MAX_CONNECTIONS, Handler, Server
+from raftd.transport.single_calls import SingleCalls
 from raftd.transport.spares import Spares
 from raftd.transport.tls import Tls
 from raftd.transport.trust import OwnKey, Trust, VerifiedPeer, fingerprint
@@ -83,6 +84,7 @@ class Transport:
         self._secondary: dict[str, Peer] = {}
         """Second connections, by the name of the peer."""
         self._spares = Spares(scheduler, self._additional)
+        self._single_calls = SingleCalls(scheduler, self._peer)
         self._serving = trio.CancelScope()
         self._server: Server | None = None
         self._closed = False
@@ -302,12 +304,8 @@ class Transport:
         known = self._peers.get(peer)
         if known is None:
             return Future.failed(Unreachable(f"the address of {peer} is unknown", sent=False))
-        if self._server is not None and self._server.is_closed:
-            # A stopping leader may wait long for a hung disk. It must not prevent an election.
-            return Future.failed(NotConnected("this node is stopping"))
-        if self._server is not None and self._server.is_waiting:
-            # Otherwise this node could become a leader that no follower can ask.
-            return Future.failed(NotConnected("this node is waiting for its listen address"))
+        if (refusal := self._refusal()) is not None:
+            return Future.failed(refusal)
         if spare:
             known = self._spares.peers.get(peer, known)
         elif known.in_flight + len(request) >= BACKLOG_BYTES:
@@ -319,10 +317,34 @@ class Transport:
                 known = secondary
         return known.call(request, timeout, bulk=bulk)
 
-    def _additional(self, name: str, host: hosts.ResolvedHost | None) -> Peer:
-        return self._peer(name, self._peers[name].address, host)
+    async def call_at(self, peer: str, address: str, request: bytes, timeout: float) -> bytes:
+        """Send a request to `peer` at this URL, on a new connection, and return the response. The
+        connections that `call` uses are not affected. Raises Unreachable."""
+        if (refusal := self._refusal()) is not None:
+            raise refusal
+        return await self._single_calls.call(peer, address, request, timeout)
 
-    def _peer(self, name: str, address: str, host: hosts.ResolvedHost | None = None) -> Peer:
+    def _refusal(self) -> NotConnected | None:
+        """Return why this node sends no requests now, or None."""
+        if self._server is not None and self._server.is_closed:
+            # A stopping leader may wait long for a hung disk. It must not prevent an election.
+            return NotConnected("this node is stopping")
+        if self._server is not None and self._server.is_waiting:
+            # Otherwise this node could become a leader that no follower can ask.
+            return NotConnected("this node is waiting for its listen address")
+        return None
+
+    def _additional(self, name: str, host: hosts.ResolvedHost | None) -> Peer:
+        first = self._peers[name]
+        return self._peer(name, first.address, host, first)
+
+    def _peer(
+        self,
+        name: str,
+        address: str,
+        host: hosts.ResolvedHost | None = None,
+        first: Peer | None = None,
+    ) -> Peer:
         return Peer(
             name,
             address,
@@ -331,7 +353,7 @@ class Transport:
             self._tls,
             allow_plaintext=self._allow_plaintext,
             host=host,
-            first=self._peers.get(name),
+            first=first,
         )
 
     async def aclose(self) -> None:

@@ -29,9 +29,9 @@ from raftd.raft.view import View
 from raftd.wire import address
 
 
-def assess(state: View, now: float, change: Change) -> ChangeReport:
+def assess(state: View, now: float, change: Change, *, has_moved: bool = False) -> ChangeReport:
     """Return the effect of the change once new members have caught up. `state` must be the
-    leader's."""
+    leader's. `has_moved` says that a member already responds at the address that it is to get."""
     members = state.configuration
     answers = _answers(state, now)
     before = _quorum(members, answers)
@@ -53,7 +53,8 @@ def assess(state: View, now: float, change: Change) -> ChangeReport:
         new = changes.promoted(new, new_voter)
 
     # A member that moves cannot be reached for a while, which matters only if it has others.
-    moving = change.name if isinstance(change, SetAddress) and len(new.members) > 1 else None
+    will_move = change.name if isinstance(change, SetAddress) and not has_moved else None
+    moving = will_move if len(new.members) > 1 else None
 
     def will_answer(name: str) -> bool:
         if name == new_voter:
@@ -62,6 +63,8 @@ def assess(state: View, now: float, change: Change) -> ChangeReport:
 
     after = _quorum(new, will_answer)
     warnings = _warnings(change, before, after) + _about_keys(change, new, will_answer)
+    if will_move is not None:
+        warnings += (_must_listen(will_move),)
     report = msgspec.structs.replace(report, after=after, warnings=warnings)
     if len(after.answering) < after.quorum:
         reason = _no_quorum_left(change, after)
@@ -160,6 +163,13 @@ def _no_quorum_left(change: Change, after: QuorumReport) -> str:
     return text
 
 
+def _must_listen(name: str) -> str:
+    return (
+        f"{name} must also listen on the new address: set it in the node's configuration"
+        f" file, and run `systemctl restart raftd@{name}` on its host"
+    )
+
+
 def _about_keys(
     change: Change, new: Configuration, answers: Callable[[str], bool]
 ) -> tuple[str, ...]:
@@ -194,9 +204,4 @@ def _warnings(change: Change, before: QuorumReport, after: QuorumReport) -> tupl
     silent = [name for name in after.voters if name not in after.answering]
     if silent and not isinstance(change, SetAddress):
         found.append(f"currently no response from {', '.join(silent)}")
-    if isinstance(change, SetAddress):
-        found.append(
-            f"{change.name} must also listen on the new address: set it in the node's configuration"
-            f" file, and run `systemctl restart raftd@{change.name}` on its host"
-        )
     return tuple(found)

@@ -22,6 +22,7 @@ from raftd.node.admin.clocks import agreed_time_ms
 from raftd.node.admin.reports import ChangeReport
 from raftd.node.admin.status import Status
 from raftd.node.core import Core
+from raftd.node.peers.fallback import has_moved_to
 from raftd.node.peers.peers import Peers
 from raftd.node.requests.peer_calls import at_leader, attempt
 from raftd.node.sessions.renewals import Renewals
@@ -167,11 +168,12 @@ class Members:
             await self._peers.check_revoked(change.revoked)
         if isinstance(change, UseToken) or key_rules.token_of(change) is not None:
             change = key_rules.stamped(change, await agreed_time_ms(self._core, self._peers))
+        has_moved = await self._has_moved(change)
         await self._wait_for_turn(deadline)
         if _affects_quorum(change):
             excluded = await self._poll_excluded(responding(state, trio.current_time()), deadline)
             await self._wait_for_turn(deadline)  # another change may have begun meanwhile
-            report = with_spares(self._assess(change), change, excluded)
+            report = with_spares(self._assess(change, has_moved=has_moved), change, excluded)
         else:
             report = self._assess(change)
         if dry_run or _is_refused(report, force):
@@ -190,21 +192,27 @@ class Members:
             raise OutcomeUnknown(
                 f"timed out waiting for the membership change in entry {index} to be committed"
             )
-        if isinstance(change, SetAddress) and change.name == state.name:
+        if isinstance(change, SetAddress) and change.name == state.name and not has_moved:
             # The others cannot ask this node for anything until it listens at its new address.
             with suppress(CallFailed):
                 timeout = self._core.settings.raft.election_timeout[1]
                 await transfers.hand_over(self._core, None, timeout, "new-address")
         return self._done(report, change, index)
 
-    def _assess(self, change: Change) -> ChangeReport:
+    async def _has_moved(self, change: Change) -> bool:
+        """Return whether the change only stores the address at which a member already responds."""
+        if not isinstance(change, SetAddress):
+            return False
+        return await has_moved_to(self._core, self._peers, change.name, change.address)
+
+    def _assess(self, change: Change, *, has_moved: bool = False) -> ChangeReport:
         """Return the report on the change, without making it. Raises Refused, Busy."""
         state = self._state
         if isinstance(change, AddMember | ReplaceMember):
             self._require_address(state)
         if isinstance(change, KeyChange) and (reason := membership.why_busy(state)):
             raise Busy(reason)
-        report = assess(state, trio.current_time(), change)
+        report = assess(state, trio.current_time(), change, has_moved=has_moved)
         if reason := key_rules.refusal(state.configuration, change, self._peers.trusted.store):
             return msgspec.structs.replace(report, refused=reason, forcible=False, already=False)
         return report

@@ -11,29 +11,32 @@ feature level 3 on, the clone therefore detects the duplication itself:
 None of this requires admission or causes it. If nothing responds at the address, as after a move,
 the node continues. A member may simply fail to reach the original, so a node that no member has
 reached yet also waits briefly for the responses of the others.
+
+Copies of several members can have each other's addresses in their configuration files, and would
+then clear each other. Steps 1 and 2 therefore try the stored address first, even while the address
+from the file is in use (raftd.node.peers.fallback).
 """
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 
 import msgspec
 import trio
 
 from raftd.node.core import Core
-from raftd.raft.messages import Message
+from raftd.node.peers.routes import Routes
 from raftd.state_machine import features, formats
 from raftd.transport.transport import Unreachable
-from raftd.wire.client_messages import ClientMessage, CloneRequest, CloneResponse, Start
+from raftd.wire.client_messages import CloneRequest, CloneResponse, Start
 from raftd.wire.codec import Envelope
 
 log = logging.getLogger("raftd.transport")
 
 _RETRY_INTERVAL = 0.05
 
-Ask = Callable[[str, CloneRequest, float], Awaitable[Message | ClientMessage]]
+Ask = Callable[[str, CloneRequest, float, str | None], Awaitable[Envelope]]
 
 
 class IsClone(Exception):
@@ -41,11 +44,12 @@ class IsClone(Exception):
 
 
 class Clones:
-    """Runs both ends of the check. `ask` sends a request without admission, and may raise
-    Unreachable."""
+    """Runs both ends of the check. `ask` sends a request without admission, to the given
+    address or else to the one in use, and may raise Unreachable."""
 
-    def __init__(self, core: Core, ask: Ask) -> None:
+    def __init__(self, core: Core, routes: Routes, ask: Ask) -> None:
         self._core = core
+        self._routes = routes
         self._ask = ask
         self._timeout = core.settings.raft.election_timeout[0]
         identity = core.disk.identity
@@ -75,6 +79,10 @@ class Clones:
         if peer in self._answered:
             await self._has_waited.wait()
 
+    def repeat(self, peer: str) -> None:
+        """Run the check again before the next call to this member."""
+        self._answered.discard(peer)
+
     async def run(self) -> None:
         """Ask all members at the start, without waiting for anything to send."""
         if self._must_ask:
@@ -100,20 +108,38 @@ class Clones:
 
     async def _take_answer(self, peer: str) -> None:
         """Send one `CloneRequest` and record the result. Raises IsClone, which stops the node."""
-        with suppress(Unreachable):
-            answer = await self._ask(peer, self._request, 2 * self._timeout)
-            if isinstance(answer, CloneResponse):
-                if answer.start == "other":
-                    raise IsClone(self._explanation(peer))
-                self._answered.add(peer)
-                if answer.start == "same":
-                    self._is_reached = True
-                    self._has_waited.set()
+        route = self._routes.get(peer)
+        timeout = 2 * self._timeout
+        if route is not None and route.uses_file:
+            at_stored = await self._start_at(peer, self._request, timeout, route.stored)
+            if at_stored == "other":
+                raise IsClone(self._explanation(peer, has_moved=False))
+        start = await self._start_at(peer, self._request, timeout)
+        if start == "other":
+            has_moved = route is not None and route.uses_file
+            raise IsClone(self._explanation(peer, has_moved=has_moved))
+        if start is not None:
+            self._answered.add(peer)
+        if start == "same":
+            self._is_reached = True
+            self._has_waited.set()
         self._asking.pop(peer).set()
 
-    def _explanation(self, peer: str) -> str:
+    async def _start_at(
+        self, peer: str, request: CloneRequest, timeout: float, address: str | None = None
+    ) -> Start | None:
+        """Send the request to `address`, or to the one in use. Return None without a response."""
+        try:
+            answer = await self._ask(peer, request, timeout, address)
+        except Unreachable:
+            return None
+        return answer.message.start if isinstance(answer.message, CloneResponse) else None
+
+    def _explanation(self, peer: str, *, has_moved: bool) -> str:
         state = self._core.state
         address = state.configuration.addresses.get(state.name, "its address")
+        if has_moved:
+            address += f" or at the address in the configuration file of {peer}"
         return (
             f"{self._core.disk.path} is a copy: {peer} can reach another {state.name} with the same"
             f" data at {address}. To add this host as a separate member, delete that directory and"
@@ -133,17 +159,26 @@ class Clones:
         if request.is_passed_on:
             return CloneResponse(self._compare(request))
         passed_on = msgspec.structs.replace(request, is_passed_on=True)
-        try:
-            answer = await self._ask(sender, passed_on, self._timeout)
-        except Unreachable:
-            return CloneResponse("none")
-        if not isinstance(answer, CloneResponse):
-            return CloneResponse("none")
-        if answer.start == "other":
+        start = await self._pass_on(sender, passed_on)
+        if start == "other":
             origin = origin or "an unknown address"
             log.warning("a copy of %s has started at %s and will stop itself", sender, origin)
             self.on_found(sender, origin)
-        return answer
+        return CloneResponse(start)
+
+    async def _pass_on(self, sender: str, request: CloneRequest) -> Start:
+        """Return which instance of the sender runs at its stored address, or else at the address
+        from the file, if that is in use."""
+        route = self._routes.get(sender)
+        if route is None or not route.uses_file:
+            return await self._start_at(sender, request, self._timeout) or "none"
+        at_stored = await self._start_at(sender, request, self._timeout, route.stored)
+        if at_stored == "other":
+            return at_stored
+        # If the member works at its new address, the instance at the stored one is the copy.
+        if at_stored == "same" and not route.is_confirmed:
+            return at_stored
+        return await self._start_at(sender, request, self._timeout / 2) or at_stored or "none"
 
     def _compare(self, request: CloneRequest) -> Start:
         own = self._core.disk.identity

@@ -1,12 +1,14 @@
 """Keeps the addresses of the other members up to date, and asks for their ids.
 
-The addresses come from the log. Those in the configuration file are used only until the members are
-changed for the first time, and by a new node, which does not know the others yet. This node asks
-every new member for its id, so that a member cannot return with an empty disk and be mistaken for
-the one that promised its votes and entries. If a node hears from no leader, it asks the others
-whether it is still a member. A follower also calls its leader periodically, which shows the leader
-that it is reachable (raftd.node.admin.leadership). If that call or a write was slow, the next call
-reports that (raftd.node.admin.degradation).
+The addresses come from the log. Those in the configuration file come first until the members are
+changed for the first time, and on a new node, which does not know the others yet. Otherwise they
+are used only if a stored address fails (raftd.node.peers.fallback).
+
+This node asks every new member for its id, so that a member cannot return with an empty disk and be
+mistaken for the one that promised its votes and entries. If a node hears from no leader, it asks
+the others whether it is still a member. A follower also calls its leader periodically, which shows
+the leader that it is reachable (raftd.node.admin.leadership). If that call or a write was slow, the
+next call reports that (raftd.node.admin.degradation).
 """
 
 from __future__ import annotations
@@ -21,6 +23,7 @@ import trio
 from raftd.journal import events
 from raftd.node.admin.speeds import noticeable
 from raftd.node.core import Core
+from raftd.node.peers.fallback import Fallback
 from raftd.node.peers.peers import PeerRefused, Peers
 from raftd.raft.configuration import Configuration
 from raftd.raft.membership import describe
@@ -44,6 +47,8 @@ class Contacts:
         self._configured = {
             name: url for name, url in configured.items() if name != core.state.name
         }
+        peers.routes.configured = configured
+        self._fallback = Fallback(core, peers)
         self._timeout = core.settings.raft.election_timeout[0]
         self._health = core.health
         self._noticeable = noticeable(core.settings.raft)
@@ -60,7 +65,7 @@ class Contacts:
         # This must come before the first connection, although the list may not be committed yet.
         peers.refuse_revoked(core.state.configuration.revoked)
         self.addresses: dict[str, str] = {}
-        """The addresses of all other nodes that this node may have to contact."""
+        """The stored addresses of all other nodes that this node may have to contact."""
 
     def update(self) -> None:
         """Use the current members. This is cheap if nothing has changed."""
@@ -82,10 +87,13 @@ class Contacts:
         since = latest[1].since
         for name in [name for name in self.addresses if name not in wanted]:
             self._peers.forget(name)
+        has_newer_roster = self._roster is not None and self._roster.index > latest[0]
+        prefers_file = latest[1] == self._initial and not has_newer_roster
+        self._peers.routes.stored = latest[1].addresses
         for name, address in wanted.items():
             if since.get(name, 0) != self._since.get(name, 0):
                 self._peers.forget(name)
-            self._peers.set_address(name, address)
+            self._peers.routes.store(name, address, prefers_file=prefers_file)
         if wanted != self.addresses or since != self._since:
             self._changed.set()
         self.addresses, self._since = wanted, since
@@ -107,11 +115,18 @@ class Contacts:
     def _addresses_of(self, members: Configuration) -> dict[str, str]:
         found = dict(members.addresses)
         if members == self._initial:
-            found.update(self._configured)
+            for name, url in self._configured.items():
+                found[name] = found.get(name) or url
         own = self._state.name
         return {name: found[name] for name in members.joined if name != own and name in found}
 
     async def run(self) -> None:
+        async with trio.open_nursery() as nursery:
+            for name in self._configured:
+                nursery.start_soon(self._fallback.watch, name)
+            await self._call_members()
+
+    async def _call_members(self) -> None:
         """Periodically call the leader and new members. Without a leader, call all members, to find
         out whether this node was removed."""
         asked = trio.current_time()

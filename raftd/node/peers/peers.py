@@ -32,11 +32,12 @@ from raftd.node.peers.admission import (
 )
 from raftd.node.peers.clones import Clones
 from raftd.node.peers.network import Network
+from raftd.node.peers.routes import Routes
 from raftd.node.peers.tracing import trace
 from raftd.node.peers.versions import Versions
 from raftd.raft.messages import Message
 from raftd.scheduler.future import Future
-from raftd.storage.disk import DiskFull
+from raftd.storage.disk import DiskFull, PeerIdentity
 from raftd.transport.transport import Unreachable
 from raftd.transport.trust import VerifiedPeer
 from raftd.wire.client_messages import (
@@ -80,7 +81,8 @@ class Peers:
         self._scheduler = core.scheduler
         self._admission = Admission(core)
         self.versions = Versions(core.disk)
-        self.clones = Clones(core, self._call_unadmitted)
+        self.routes = Routes(network)
+        self.clones = Clones(core, self.routes, self.call_unadmitted)
         self._warned: dict[str, set[str]] = {}
         """The warnings logged in this minute, by member, or under "" for all other senders."""
         self._warned_since = trio.current_time()
@@ -100,7 +102,11 @@ class Peers:
         """The sender and time of the last request from a non-member with another cluster ID."""
 
     def facts(self) -> Iterator[Fact]:
-        """Report that another cluster calls this node."""
+        """Report outdated addresses, and that another cluster calls this node."""
+        yield from self._foreign_facts()
+        yield from self.routes.facts()
+
+    def _foreign_facts(self) -> Iterator[Fact]:
         if self._foreign_call is None:
             return
         sender, time = self._foreign_call
@@ -113,12 +119,9 @@ class Peers:
         )
         yield Fact("member-warning", cause, never_muted=True)
 
-    def set_address(self, name: str, address: str) -> None:
-        self._network.set_peer(name, address)
-
     def forget(self, name: str) -> None:
         """Forget a member that was removed, or replaced by another one with its name."""
-        self._network.remove_peer(name)
+        self.routes.remove(name)
         for of in (self.refused, self.refused_by):
             of.pop(name, None)
         self.heard.pop(name, None)
@@ -150,6 +153,10 @@ class Peers:
     def has_met(self, name: str) -> bool:
         """Return whether this node knows the ID of the member that currently has this name."""
         return self._admission.met(name) is not None
+
+    def identity_of(self, name: str) -> PeerIdentity | None:
+        """Return the identity of the member with this name, if this node has met it."""
+        return self._admission.met(name)
 
     def call(
         self,
@@ -207,12 +214,18 @@ class Peers:
             raise Unreachable(f"{peer} is not connected: {why}", sent=False)
         return await self.call(peer, message, left, bulk=bulk)
 
-    async def _call_unadmitted(self, peer: str, message: AnyMessage, timeout: float) -> AnyMessage:
-        """Send a message without admission: neither side saves the other's identity. Raises
-        Unreachable."""
+    async def call_unadmitted(
+        self, peer: str, message: CloneRequest, timeout: float, address: str | None
+    ) -> Envelope:
+        """Send a message without admission: neither side saves the other's identity. With an
+        `address`, it goes there on a new connection. Raises Unreachable."""
         request = self.versions.encode(self._envelope(peer, message))
+        if address is None:
+            response = await self._network.call(peer, request, timeout)
+        else:
+            response = await self._network.call_at(peer, address, request, timeout)
         try:
-            return self.versions.decode(await self._network.call(peer, request, timeout)).message
+            return self.versions.decode(response)
         except DecodeError as error:
             raise Unreachable(str(error)) from error
 
@@ -322,6 +335,8 @@ class Peers:
         except NotAdmitted as error:
             if isinstance(error, OtherIdExpected):
                 await self._other_id_expected(envelope.sender, error)
+            elif self._is_own(envelope):
+                self._refuse(None, str(error))  # it must not count itself as a refused member
             else:
                 self._refuse(envelope.sender, str(error))
             is_foreign = envelope.cluster_id != self._disk.identity.cluster_id
@@ -339,6 +354,11 @@ class Peers:
                 return None
             self._accepted(envelope.sender)
         return await self._answer(envelope, handler)
+
+    def _is_own(self, envelope: Envelope) -> bool:
+        """Return whether this node has called itself, having taken over a member's address."""
+        own = self._disk.identity
+        return (envelope.node_id, envelope.incarnation) == (own.node_id, own.incarnation)
 
     def _envelope(self, recipient: str, message: AnyMessage) -> Envelope:
         trace("to", recipient, message)

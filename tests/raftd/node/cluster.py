@@ -228,6 +228,11 @@ class Host:
         self.clock_error = 0.0
         """Seconds by which its wall clock is ahead."""
         self.warning: str | None = None
+        self.configured: dict[str, str] = {}
+        """The [members] table of its configuration file."""
+
+    def _port(self) -> Port:
+        return Port(self.cluster.network, self.name)
 
     async def offload(self, function: Callable[..., Any], *args: Any) -> Any:
         name = getattr(function, "__name__", "")
@@ -246,9 +251,10 @@ class Host:
                         scheduler,
                         self.disk,
                         self.store,
-                        Port(self.cluster.network, self.name),
+                        self._port(),
                         self._settings,
                         rng=random.Random(f"{self.name}{self.disk.identity.starts}"),
+                        addresses=self.configured,
                         wall_clock=lambda: NOON + trio.current_time() + self.clock_error,
                         network_facts=lambda: (
                             [Fact("certificate", self.warning)] if self.warning else []
