@@ -30,6 +30,15 @@ class Cluster:
     def name(self) -> str:
         return self._node.name
 
+    @property
+    def cluster_id(self) -> str:
+        return self._node.core.disk.identity.cluster_id.hex()
+
+    @property
+    def node_id(self) -> str:
+        """The ID of this node's data directory, which a restart does not change."""
+        return self._node.core.disk.identity.node_id.hex()
+
     async def status(self, *, caller: Caller, timeout: float) -> ClusterStatus:
         check(caller, Action.STATUS)
         return await self._node.status(timeout=timeout)
