@@ -118,14 +118,16 @@ class Nodes:
         self.streams[name] = set()
         self._restarting.remove(name)
 
-    async def replace_cluster(self):
-        """Like a restore, give the nodes a new cluster ID and no leases, after a pause."""
+    async def replace_cluster(self, *, keeps_id=False):
+        """Like a restore, give the nodes a new cluster ID and no leases, after a pause. With
+        `keeps_id`, they are set up again from unchanged files."""
         for name in NODES:
             for each in self.streams.pop(name):
                 each.hang_up()
             self.cluster[name].scope.cancel()
         await trio.sleep(20)
-        self.cluster.cluster_id = b"%16d" % self._clock()
+        if not keeps_id:
+            self.cluster.cluster_id = b"%16d" % self._clock()
         for name in NODES:
             shutil.rmtree(self.cluster[name].directory)
             await self.cluster.start(name)
