@@ -1,9 +1,11 @@
 """`Position`: tracks what a watch has delivered and which call it needs next, without I/O.
 
 A watch follows a stream of changes. It remembers the last revision that it has seen, so that a new
-stream can resume after that revision. In two cases it reads the current keys instead (a resync): it
-was opened with `current`, or the history that the stream needs has been trimmed.
+stream can resume after that revision. In three cases it reads the current keys instead (a resync):
+it was opened with `current`, the history that the stream needs has been trimmed, or the node has
+been set up again, so that the revision may belong to another cluster.
 
+    position.connected()    takes the node's `Origin`, before the call on each new connection
     position.newest()       the call that finds the current revision: pass its result to `begin`
     position.next_call()    the calls that read the keys: pass each result to `read`
     position.stream()       the call that opens the stream: pass each reply to `follow`
@@ -14,6 +16,7 @@ from __future__ import annotations
 from raftd.client import calls
 from raftd.client.calls import Call, KeysPage
 from raftd.client.errors import CallError
+from raftd.client.origin import Origin
 from raftd.client.paging import Keys
 from raftd.client.refusals import explain
 from raftd.client.values import Change, Event, Item, Text
@@ -33,7 +36,20 @@ class Position:
         self._revision = after
         self._keys: Keys | None = None
         self._found: list[Item] = []
+        self._origin = Origin()
+        self.is_node_new = False
+        """The latest resync was caused by a node that was set up again."""
         if current:
+            self._resync()
+
+    def connected(self, origin: Origin) -> None:
+        """Start a resync, or start it again, if the node is not the one that replied before."""
+        if not origin.contradicts(self._origin):
+            self._origin = origin.completed_by(self._origin)
+            return
+        self._origin = origin
+        if self.newest() is None:  # otherwise the watch has not begun
+            self.is_node_new = True
             self._resync()
 
     def newest(self) -> Call[KeysPage] | None:
@@ -82,6 +98,8 @@ class Position:
         failure = explain(error, self.stream().method)
         if not isinstance(failure, Trimmed):
             raise failure from None
+        if self._keys is None:  # otherwise the same resync starts again
+            self.is_node_new = False
         self._resync()
 
     def _resync(self) -> None:

@@ -228,8 +228,10 @@ class Watch:
     """An endless iterator over changes, which delivers each revision once and in order.
 
     After an outage of any length, the watch resumes after the last change that it delivered. If the
-    history that it needs has been trimmed in the meantime, the next Change is a resync. The watch
-    uses its own connection, which is closed when the `with` block exits.
+    history that it needs has been trimmed in the meantime, the next Change is a resync. The same
+    happens if the cluster was restored or the node was set up again. The revision of that resync
+    can be lower than earlier ones. The watch uses its own connection, which is closed when the
+    `with` block exits.
     """
 
     def __init__(self, watch: AsyncWatch) -> None:

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Self
+from typing import Any, Self
 
+from raftd.client import origin
+from raftd.client.calls import Call
 from raftd.client.connection import Connection
 from raftd.client.deadline import Deadline
 from raftd.client.errors import CallError, Disconnected, TimedOut
+from raftd.client.origin import Origin
 from raftd.client.pool import Pool
 from raftd.client.position import Position
+from raftd.client.refusals import explain
 from raftd.client.retries import MAX_DELAY_S, OUTAGE_ERRORS, outage_delay
 from raftd.client.values import Change
 
@@ -24,6 +28,8 @@ class AsyncWatch:
         self._timeout = timeout
         self._connection: Connection | None = None
         """Carries the position's current call, which stays pending if the caller times out."""
+        self._question: Call[Origin] | None = None
+        """The pending call that identifies the node. The position's call follows it."""
         self._reply_due = pool.deadline(None)
         self._delay_s = 0.0
         self._is_reading = self._is_closed = self._is_reported = False
@@ -61,16 +67,19 @@ class AsyncWatch:
                 await self._disconnect()
 
     async def _read(self, seconds: float) -> Change | None:
-        """Send the position's call unless it is pending, and process its next reply, if any."""
+        """Connect unless a call is pending, and process the next reply, if any."""
         pool = self._pool
         position = self._position
+        if self._connection is None:
+            self._reply_due = pool.deadline(pool.timeout)
+            self._question = origin.VERSION
+            self._connection = await pool.begin(self._question, self._reply_due)
+        if self._question is not None:
+            await self._identify(self._connection, self._question, seconds)
+            return None
         page = position.newest() or position.next_call()  # None if the watch follows its stream
         stream = position.stream()
         change = None
-        if self._connection is None:
-            self._reply_due = pool.deadline(pool.timeout)
-            call = replace(page, parameters=page.within(pool.timeout)) if page else stream
-            self._connection = await pool.begin(call, self._reply_due)
         try:
             reply = (await self._connection.receive(pool.deadline(seconds))).parameters
             if page is None:
@@ -89,6 +98,38 @@ class AsyncWatch:
         self._delay_s = 0.0
         self._is_reported = False
         return change
+
+    async def _identify(
+        self, connection: Connection, question: Call[Origin], seconds: float
+    ) -> None:
+        """Wait briefly for the reply to `question`, and then send the next call."""
+        pool = self._pool
+        try:
+            reply = await connection.receive(pool.deadline(seconds))
+            node = question.answer(reply.parameters)
+        except TimedOut:
+            self._reply_due.left()  # raises TimedOut if the reply is overdue
+            return
+        except CallError as error:
+            failure = explain(error, question.method)
+            if isinstance(failure, OUTAGE_ERRORS):
+                raise failure from None
+            node = Origin()  # a node that cannot identify itself can still serve the watch
+        call: Call[Any]
+        if node.cluster_id is None and question is origin.VERSION:
+            call = self._question = origin.STATUS
+        else:
+            self._question = None
+            self._position.connected(node)
+            call = self._call_of_position()
+        self._reply_due = pool.deadline(pool.timeout)
+        await connection.send(call.method, call.parameters, self._reply_due, more=True)
+
+    def _call_of_position(self) -> Call[Any]:
+        page = self._position.newest() or self._position.next_call()
+        if page is None:
+            return self._position.stream()
+        return replace(page, parameters=page.within(self._pool.timeout))
 
     def __aiter__(self) -> Self:
         return self

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import os
 import subprocess
+from contextlib import closing, suppress
 from typing import Any
 
 import click
 
-from raftctl.output import json_fields
+from raftctl.output import json_fields, log_end
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing import arguments
 from raftctl.parsing.completion import complete_keys
@@ -17,6 +18,7 @@ from raftd.client import calls, errors
 from raftd.client.blocking import BlockingNetwork
 from raftd.client.pool import Pool
 from raftd.client.position import Position
+from raftd.client.protocol import NODE
 from raftd.client.sync import Watch
 from raftd.client.values import Change, Event
 from raftd.client.watching import AsyncWatch
@@ -63,7 +65,7 @@ def watch(
 
     If changes were trimmed from the history before the watch could read them, it prints a "trimmed"
     line, followed by all existing keys marked "current". Any key that is not listed has been
-    deleted.
+    deleted. The same happens if the cluster was restored or the node was set up again.
 
     With COMMAND, changes are not printed. Instead, COMMAND runs once for each changed key, one at a
     time. It receives the new value on standard input, and the environment variables RAFTD_KEY,
@@ -80,10 +82,12 @@ def watch(
         f"raftctl: waiting for the node: {clean(str(error))}", err=True
     )
     try:
+        _warn_if_ahead(session, first)
         for change in Watch(changes):
             events = change.events
             if change.resync:
-                events = _after_trimming(name, change, for_command=bool(command))
+                _warn_of_gap(change, is_node_new=position.is_node_new)
+                events = _after_gap(name, change, for_command=bool(command))
             for event in events:
                 if command:
                     _run(command, change, event)
@@ -101,17 +105,28 @@ def watch(
         raise Failure(str(error)) from error
 
 
-def _after_trimming(key: bytes, change: Change, *, for_command: bool) -> tuple[Event, ...]:
-    """Warn that changes are missing, and return the events, preceded by a marker for the gap.
+def _warn_if_ahead(session: CommandSession, first: int | None) -> None:
+    """Warn if the revision `first` is in the future. The watch itself reports any failure."""
+    if first is None:
+        return
+    with suppress(Failure), closing(session):
+        log_end.warn_if_beyond(session.call(f"{NODE}.GetLogInfo")["info"], first)
+
+
+def _warn_of_gap(change: Change, *, is_node_new: bool) -> None:
+    if is_node_new:
+        gap = "the node was restored or set up again, so changes may be missing"
+    else:
+        gap = f"the history was trimmed, so changes up to revision {change.revision} may be missing"
+    click.echo(f"raftctl: {gap}; continuing with the keys that exist now", err=True)
+
+
+def _after_gap(key: bytes, change: Change, *, for_command: bool) -> tuple[Event, ...]:
+    """Return the events of a resync, preceded by a marker for the gap.
 
     A command would mistake the marker for an empty value, so it gets the marker only if no key
     exists.
     """
-    click.echo(
-        f"raftctl: the history was trimmed, so changes up to revision {change.revision} may be"
-        " missing; continuing with the keys that exist now",
-        err=True,
-    )
     gap = Event(change.revision, calls.text(key), None, 0, 0)
     return change.events if for_command and change.events else (gap, *change.events)
 

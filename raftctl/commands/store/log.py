@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Protocol
 
 import click
 
-from raftctl.output import log_view
+from raftctl.output import log_end, log_view
 from raftctl.output.command_session import CommandSession
 from raftctl.output.live_log import LiveLog
 from raftctl.output.log_view import EntryLines
@@ -190,6 +190,7 @@ def _follow(
     held = _held(session)
     if first is not None:
         _require_in_log(held, first, None)
+        log_end.warn_if_beyond(held, first)
     else:
         first = _start(session, held, _DEFAULT_COUNT if lines is None else lines, hidden)
     session.printer.end_with_reader()

@@ -29,7 +29,12 @@ class NodeCalls(MembersAndClients):
         return {"metrics": metrics, "status": status}
 
     def get_version(self, _: Call) -> Reply:
-        return {"version": __version__, "node": self._cluster.name}
+        return {
+            "version": __version__,
+            "node": self._cluster.name,
+            "cluster_id": self._cluster.cluster_id,
+            "node_id": self._cluster.node_id,
+        }
 
     async def get_events(self, call: Call, timeout_ms: int | None) -> Reply:
         timeout = timeout_seconds(timeout_ms, STATUS_TIMEOUT_MS)

@@ -210,3 +210,10 @@ def test_following_with_0_lines_shows_only_new_entries(
     daemon.answers["ReadLog"] = Stream([], ends=True)
     raftctl("log", "tail", "-f", "-n", "0")
     assert daemon.asked("ReadLog") == [{"follow": True, "first": 7}]
+
+
+@pytest.mark.parametrize(("first", "warns"), [("7", False), ("8", True)])
+def test_following_warns_of_a_start_beyond_the_log(daemon, raftctl, first, warns) -> None:
+    daemon.answers["ReadLog"] = Stream([], ends=True)
+    result = raftctl("log", "tail", "-f", "--from", first)
+    assert (f"waiting for entry {first}, but this node's log ends at 6" in result.err) == warns

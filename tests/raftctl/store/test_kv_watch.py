@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -116,6 +117,25 @@ def test_no_change_is_missed_in_silence(capfd: pytest.CaptureFixture[str]) -> No
         for key, change in (("app/mode", "trimmed"), ("other", "current")):
             with watching(node.socket, key, *command) as run:
                 assert lines(run, 1) == [change]
+
+
+def test_a_watch_notices_a_cluster_that_was_set_up_again(capfd) -> None:
+    with Cluster(1).start() as cluster:
+        node = cluster["node1"]
+        _, other, _, last = write(node.socket)
+        with watching(node.socket, "other", "--from", other) as run:
+            assert lines(run, 1)[0].endswith("  new  other  x")
+            node.stop()
+            shutil.rmtree(node.data)
+            cluster.start()
+            assert lines(run, 1)[0].endswith("  trimmed  other")
+            assert "raftctl: the node was restored or set up again" in capfd.readouterr().err
+            with Client(node.socket, timeout=20) as client:
+                client.put("other", "y")
+            assert lines(run, 1)[0].endswith("  new  other  y")
+        with watching(node.socket, "other", "--from", last):
+            warning = f"waiting for entry {last}, but this node's log ends at"
+            wait_until(lambda: warning in capfd.readouterr().err, "it warns")
 
 
 def test_a_command_that_does_not_exist_ends_the_watch(socket: Path) -> None:

@@ -63,6 +63,10 @@ class World:
 
 
 class _Stream(elections_nodes._Stream):
+    async def send(self, data, deadline):
+        self._session = trio.CancelScope()  # a watch sends several calls with "more"
+        return await super().send(data, deadline)
+
     async def receive(self, deadline):
         while (data := self.receive_now()) is None:
             with trio.move_on_after(deadline.left() or math.inf):

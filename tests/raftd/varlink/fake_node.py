@@ -126,7 +126,8 @@ class FakeNode:
         self.members: tuple[str, ...] = ()
         """If there are some, the algorithm's rules for them decide whether a change is refused."""
         self.drains: list[tuple[str | None, bool, bool]] = []
-        self.core = SimpleNamespace(scheduler=None)
+        identity = SimpleNamespace(cluster_id=b"\xc1", node_id=b"\x1d")
+        self.core = SimpleNamespace(scheduler=None, disk=SimpleNamespace(identity=identity))
         self.leases = FakeLeases(self)
         self.renewals = SimpleNamespace(on_announced=[], voter=SimpleNamespace(leases={}))
         self.problem: str | None = None

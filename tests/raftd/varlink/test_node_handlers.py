@@ -27,7 +27,8 @@ async def test_the_status_the_version_and_log_entries_are_returned(
     status = (await socket.call("Node.GetStatus"))["status"]
     assert (status["leader"], status["must_not_stop"]) == ("node1", ["node1"])
     assert [member["reachable"] for member in status["members"]] == [True, False]
-    assert await socket.call("Node.GetVersion") == {"version": __version__, "node": "node1"}
+    ids = {"cluster_id": "c1", "node_id": "1d"}
+    assert await socket.call("Node.GetVersion") == {"version": __version__, "node": "node1", **ids}
     assert (await socket.call("Node.GetLogInfo"))["info"]["last_index"] == 2
     found = await socket.call("Node.GetLogEntry", index=2)
     assert found["entry"]["what"] == "put a"

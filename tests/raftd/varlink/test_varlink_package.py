@@ -101,7 +101,8 @@ def test_the_package_can_call_the_node_interface(interface: Any, node: FakeNode)
     status = interface.GetStatus()["status"]
     assert status["leader"] == "node1"
     assert [member["role"] for member in status["members"]] == ["leader", "unknown"]
-    assert interface.GetVersion() == {"version": __version__, "node": "node1"}
+    ids = {"cluster_id": "c1", "node_id": "1d"}
+    assert interface.GetVersion() == {"version": __version__, "node": "node1", **ids}
     assert interface.GetLogInfo()["info"]["segments"][0]["file"] == "wal/1.seg"
     assert interface.TransferLeadership("node2") == {"leader": "node2"}
     assert interface.Reload() == {}
