@@ -6,6 +6,17 @@ overrides, invisible characters and lone surrogates. Any of them can make a line
 
 from __future__ import annotations
 
+from itertools import filterfalse
+
+_RESPELLED = {
+    rb"\t": rb"\x09",
+    rb"\n": rb"\x0a",
+    rb"\r": rb"\x0d",
+    rb"\'": rb"'",
+    rb"\udc": rb"\x",  # from surrogateescape: a byte that is not UTF-8
+}
+"""The escapes of `repr` that differ from ours."""
+
 
 def clean(text: str) -> str:
     """Return `text` as one line, with unprintable characters escaped."""
@@ -19,7 +30,16 @@ def readable(data: bytes) -> str:
 
     Different bytes always give different text.
     """
-    return clean(data.decode("utf-8", "surrogateescape").replace("\\", "\\\\"))
+    text = data.decode("utf-8", "surrogateescape")
+    if text.isprintable():
+        return text.replace("\\", "\\\\")
+    # repr escapes the same characters as `clean`, but many times faster. Its output has no zero
+    # byte, so that byte can stand for a literal backslash while the escapes are respelled.
+    escaped = repr(text)[1:-1].encode()
+    escaped = escaped.replace(b"\\\\", b"\0")
+    for spelling_of_repr, spelling in _RESPELLED.items():
+        escaped = escaped.replace(spelling_of_repr, spelling)
+    return escaped.replace(b"\0", b"\\\\").decode()
 
 
 def document(data: bytes) -> str:
@@ -38,12 +58,12 @@ def columns(text: str) -> int:
         return len(text)
     from unicodedata import combining, east_asian_width  # noqa: PLC0415 - rarely needed
 
-    width = 0
-    for char in text:
+    width = len(text)
+    for char in filterfalse(str.isascii, text):
         if combining(char):
-            continue  # An accent shares the column of the character before it.
-        is_wide = east_asian_width(char) in {"W", "F"}
-        width += 2 if is_wide else 1
+            width -= 1  # An accent shares the column of the character before it.
+        elif east_asian_width(char) in {"W", "F"}:
+            width += 1
     return width
 
 
