@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 
 _HEADS = (Column("REVISION", right=True), Column("KEY"), Column("VALUE"))
 _WITH_LEASES = (*_HEADS[:2], Column("LEASE", right=True), _HEADS[2])
+_MAX_CHARACTER_BYTES = 4
 
 
 def show(
@@ -62,11 +63,23 @@ def _table(
     )
     room = max(20, printer.columns - used) if printer.terminal else None
     for row, item in zip(rows, page, strict=True):
-        value = _shown(item["value"], base64)
-        row.append(value if room is None else cut(value, room, printer.symbols.ellipsis))
+        if room is None:
+            row.append(_shown(item["value"], base64))
+        else:
+            value = _start_of(item["value"], room, base64)
+            row.append(cut(value, room, printer.symbols.ellipsis))
     cells = [[Cell(text) for text in row] for row in rows]
     return table.render(heads, cells, max(printer.columns, used + 20), printer.paint)
 
 
 def _shown(data: str, base64: bool) -> str:
     return (encoding.wire if base64 else readable)(encoding.from_wire(data))
+
+
+def _start_of(data: str, room: int, base64: bool) -> str:
+    """Return a value like `_shown`, or only its start if that is already wider than `room`."""
+    show = encoding.wire if base64 else readable
+    value = encoding.from_wire(data)
+    characters = room + 1
+    start = show(value[: characters * _MAX_CHARACTER_BYTES])[:characters]
+    return start if columns(start) > room else show(value)

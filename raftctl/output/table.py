@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from raftctl.output.printer import UNLIMITED
 from raftd.ha.base.text import clean, columns
 
 _GAP = "  "
@@ -32,9 +33,11 @@ Row = Sequence[Cell]
 def render(heads: Sequence[Column], rows: Sequence[Row], width: int, paint: Paint) -> list[str]:
     """Return the lines of a table, or one line per field if the table is wider than `width`."""
     rows = [[Cell(clean(cell.text), cell.look) for cell in row] for row in rows]
-    if not fits(heads, rows, width):
+    if width != UNLIMITED and not fits(heads, rows, width):
         return _records(heads, rows, paint)
-    widths = _widths(heads, rows)
+    # The last column can hold long values, which are slow to measure and need no padding.
+    padded = heads if heads[-1].right else heads[:-1]
+    widths = _widths(padded, rows)
     titles = [Cell(head.title, "strong") for head in heads]
     return [_line(heads, row, widths, paint) for row in (titles, *rows)]
 
@@ -86,11 +89,13 @@ def _widths(heads: Sequence[Column], rows: Sequence[Row]) -> list[int]:
 
 
 def _line(heads: Sequence[Column], row: Row, widths: Sequence[int], paint: Paint) -> str:
+    """Format a row. A cell for which `widths` has no entry is not padded."""
     parts = []
-    for head, cell, width in zip(heads, row, widths, strict=True):
+    for head, cell, width in zip(heads, row, widths, strict=False):
         space = " " * (width - columns(cell.text))
         text = paint(cell.text, cell.look)
         parts.append(space + text if head.right else text + space)
+    parts += [paint(cell.text, cell.look) for cell in row[len(widths) :]]
     return _GAP.join(parts).rstrip()
 
 

@@ -9,14 +9,16 @@ import time
 from typing import NotRequired, get_origin, get_type_hints
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
-from raftctl.output import table
+from raftctl.output import listing, table
+from raftctl.output.printer import UNLIMITED
 from raftctl.output.table import Cell, Column
 from raftd.ha.base import formats, text
 from raftd.ha.cluster import responses
 from raftd.varlink.protocol import KV, LEASES, NODE, interface_text
+from tests.support import canned
 from tests.support.paths import REPOSITORY
 
 
@@ -41,6 +43,35 @@ def test_bytes_are_shown_as_text_where_possible(data: bytes, shown: str) -> None
 def test_different_bytes_read_differently_and_nothing_is_raw(one: bytes, other: bytes) -> None:
     assert (text.readable(one) == text.readable(other)) == (one == other)
     assert text.readable(one).isprintable()
+
+
+_TRICKY = [b"\\", b"'", b'"', b"\n", b"\0", b"\xff", b"n", b"udc", "é世\u0301\u202e".encode()]
+_VALUES = st.lists(st.sampled_from(_TRICKY) | st.binary(max_size=4), max_size=40).map(b"".join)
+
+
+@given(_VALUES)
+@example(b"\\udc80\\n\\'\"\t\r\\\xff")
+def test_bytes_are_escaped_like_text(data: bytes) -> None:
+    decoded = data.decode("utf-8", "surrogateescape")
+    assert text.readable(data) == text.clean(decoded.replace("\\", "\\\\"))
+
+
+@pytest.mark.long
+@given(_VALUES, st.integers(3, 20))
+@example("e\u0301\u0301\u0301".encode() * 9, 5)
+@example("\U0001f600".encode() * 9, 5)
+def test_a_value_is_cut_as_if_all_of_it_had_been_escaped(data: bytes, room: int) -> None:
+    start = listing._start_of(canned.base64(data), room, base64=False)
+    assert text.cut(start, room, "…") == text.cut(text.readable(data), room, "…")
+
+
+def test_a_table_in_a_pipe_does_not_measure_its_last_column(monkeypatch) -> None:
+    measured = []
+    monkeypatch.setattr(table, "columns", lambda cell: measured.append(cell) or len(cell))
+    rows = [[Cell("key"), Cell("value")]]
+    lines = table.render([Column("K"), Column("V")], rows, UNLIMITED, lambda cell, _: cell)
+    assert lines == ["K    V", "key  value"]
+    assert "value" not in measured
 
 
 @given(st.text(), st.integers(0, 30))
