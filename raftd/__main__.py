@@ -1,5 +1,18 @@
-"""`python -m raftd`."""
+"""Starts raftd, also for `python -m raftd`. Ctrl-C prints no traceback at any time."""
 
-from raftd.cli import main
+import sys
 
-main()
+from raftd.interrupts import INTERRUPTED, ExitOnInterrupt
+
+
+def main() -> None:
+    try:
+        with ExitOnInterrupt():
+            from raftd import cli  # noqa: PLC0415
+        cli.main()
+    except KeyboardInterrupt:
+        sys.exit(INTERRUPTED)
+
+
+if __name__ == "__main__":
+    main()

@@ -18,6 +18,7 @@ from raftd import quantities
 from raftd.client import discovery
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.cluster.session import DEFAULT_TIMEOUT
+from raftd.interrupts import ExitOnInterrupt
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -207,7 +208,8 @@ class Group(_WithGlobalOptions, click.Group):
         if cmd_name not in self._lazy:
             return super().get_command(ctx, cmd_name)
         module, _, name = self._lazy[cmd_name].partition(":")
-        command = getattr(import_module(module), name)
+        with ExitOnInterrupt():
+            command = getattr(import_module(module), name)
         assert isinstance(command, click.Command)
         return command
 

@@ -322,6 +322,7 @@ def test_each_command_imports_only_what_it_needs(daemon: FakeDaemon, words: str)
     assert ours - {"raftd.workloads", *(f"raftd.workloads.{each}" for each in records)} == {
         "raftd.client",
         "raftd.errors",
+        "raftd.interrupts",
         "raftd.quantities",
         *(f"raftd.client.{part}" for part in parts),
     }
