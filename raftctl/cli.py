@@ -1,4 +1,4 @@
-"""The entry point of raftctl: runs one command, prints any error, and returns the exit status."""
+"""The top level of raftctl: runs one command, prints any error, and returns the exit status."""
 
 from __future__ import annotations
 
@@ -159,7 +159,8 @@ def _usage(error: click.UsageError) -> int:
     if isinstance(error, click.NoSuchOption):
         from raftctl.parsing import suggestions  # noqa: PLC0415 - rarely needed
 
-        message = suggestions.no_option(error.option_name, error.possibilities or ())
+        path = "" if error.ctx is None else error.ctx.command_path
+        message = suggestions.no_option(path, error.option_name, error.possibilities or ())
     code = _fail(message, ExitCode(error.exit_code))
     if error.ctx is not None:
         print(f"Try '{error.ctx.command_path} --help'.", file=sys.stderr)

@@ -236,7 +236,7 @@ class Group(_WithGlobalOptions, click.Group):
         if is_missing and not ctx.resilient_parsing:  # not while the shell completes a word
             from raftctl.parsing import suggestions  # noqa: PLC0415 - rarely needed
 
-            ctx.fail(suggestions.no_command(ctx.command_path, name, self.list_commands(ctx)))
+            ctx.fail(suggestions.no_command(ctx.command_path, args, self.list_commands(ctx)))
         return super().resolve_command(ctx, args)
 
 

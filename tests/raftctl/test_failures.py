@@ -366,6 +366,13 @@ def test_a_missing_command_is_a_usage_error(raftctl: Raftctl, words: tuple[str, 
         ("kv ls", "raftctl kv range"),
         ("members ls", "raftctl members list"),
         ("members rm node3", "raftctl members remove"),
+        ("help", "raftctl --help"),
+        ("help kv get", "raftctl kv get --help"),
+        ("kv help", "raftctl kv --help"),
+        ("kv help put -o json", "raftctl kv put --help"),
+        ("endpoint health --cluster", "raftctl status --check"),
+        ("endpoint status", "raftctl status"),
+        ("get app/ --prefix", "raftctl kv range"),
         ("kv lock a", ""),
         ("seize a", ""),
     ],
@@ -392,3 +399,21 @@ def test_an_unknown_option_gets_a_suggestion(raftctl: Raftctl, option: str, mean
     assert result.code == 2
     line = result.err.splitlines()[0]
     assert line == f"raftctl: Unknown option '{option}'{meant or '.'}"
+
+
+@pytest.mark.parametrize(
+    ("words", "meant"),
+    [
+        ("--json status", "-o json"),
+        ("kv range --json", "-o json"),
+        ("lock --json a true", "-o json"),
+        ("status --write-out=json", "--output"),
+        ("kv get app/ --prefix", "raftctl kv range PREFIX"),
+    ],
+)
+def test_an_option_of_another_program_leads_to_ours(
+    raftctl: Raftctl, words: str, meant: str
+) -> None:
+    result = raftctl(*words.split())
+    assert result.code == 2
+    assert result.err.splitlines()[0].endswith(f"; did you mean `{meant}`?")
