@@ -2,7 +2,7 @@
 
 In a block ```console, lines that begin with `$ ` are run, page after page, with one cluster on this
 host. The lines after them are the output; `...` stands for any further lines. Times, sizes, ids and
-the name of an elected leader may differ. A block ```python is the file example.py from there on.
+the name of an elected leader may differ. A block ```python is the file that the next command runs.
 Lines that begin with `# ` need root or other hosts and are not run.
 """
 
@@ -37,8 +37,9 @@ FOR_DEVELOPERS = [
     REPOSITORY / f"{name}.md" for name in ("ARCHITECTURE", "CONTRIBUTING", "CHANGELOG", "SECURITY")
 ]
 SOCKET = "raftd-demo/node1/raftd.sock"
+PROGRAM = re.compile(r"python3 (\w+\.py)")
 READING = ("raftctl status", "raftctl members", "raftctl kv get", "raftctl locks", "raftctl jobs")
-READING += ("raftctl doctor", "timeout 3 python3 example.py")
+READING += ("raftctl doctor", "timeout 3 python3")
 """These may be repeated, because it can take a moment until they show the expected output."""
 
 
@@ -99,12 +100,14 @@ def home() -> Iterator[Path]:
 @pytest.mark.xdist_group("docs")  # one cluster for all pages
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
 def test_the_examples_print_what_they_show(page: Path, home: Path) -> None:
-    exports = ""
+    exports = program = ""
     for kind, text in BLOCK.findall(page.read_text()):
         if kind == "python":
             program = text.replace("/run/raftd/node1/raftd.sock", str(home / SOCKET))
-            (home / "example.py").write_text(program)
         for command, shown in commands_in(text) if kind == "console" else ():
+            if program and (name := PROGRAM.search(command)):
+                (home / name[1]).write_text(program)
+                program = ""
             if command.startswith("export "):
                 exports += f"{command}\n"
             elif "raftd cluster" not in command:
@@ -113,7 +116,7 @@ def test_the_examples_print_what_they_show(page: Path, home: Path) -> None:
 
 def check(home: Path, exports: str, command: str, shown: str) -> None:
     """Run a command, again if it can be too early, until it prints what the page shows."""
-    is_ours = re.search(r"\braft(d|ctl)\b|example\.py", command)
+    is_ours = re.search(r"\braft(d|ctl)\b", command) or PROGRAM.search(command)
     assert is_ours and "192.0.2." not in command, f"this may reach other hosts; write # {command}"
     end = time.monotonic() + PATIENCE_S
     while not is_as_shown((done := run(home, exports + command)).stdout, shown):
