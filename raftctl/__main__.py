@@ -1,4 +1,4 @@
-"""Starts raftctl, also for `python -m raftctl`. Ctrl-C prints no traceback at any time."""
+"""Starts raftctl, also for `python -m raftctl`. Ctrl-C during its imports exits quietly."""
 
 import sys
 
@@ -8,10 +8,11 @@ from raftd.interrupts import INTERRUPTED, ExitOnInterrupt
 def main() -> int:
     try:
         with ExitOnInterrupt():
-            from raftctl import cli  # noqa: PLC0415
-        return cli.main()
+            from raftctl.cli import main as run_command  # noqa: PLC0415
+        status: int = run_command()
     except KeyboardInterrupt:
         return INTERRUPTED
+    return status
 
 
 if __name__ == "__main__":

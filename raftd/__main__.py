@@ -1,4 +1,4 @@
-"""Starts raftd, also for `python -m raftd`. Ctrl-C prints no traceback at any time."""
+"""Starts raftd, also for `python -m raftd`. Ctrl-C during its imports exits quietly."""
 
 import sys
 
@@ -8,8 +8,8 @@ from raftd.interrupts import INTERRUPTED, ExitOnInterrupt
 def main() -> None:
     try:
         with ExitOnInterrupt():
-            from raftd import cli  # noqa: PLC0415
-        cli.main()
+            from raftd.cli import main as run_command  # noqa: PLC0415
+        run_command()
     except KeyboardInterrupt:
         sys.exit(INTERRUPTED)
 
