@@ -10,6 +10,8 @@ from enum import StrEnum
 
 EXPIRED = "it has expired, because its node did not reach a majority in time"
 """The reason of LeaseLost for an overdue direct lease. It is stored, so it must never change."""
+NODE_REPLACED = "the node was restored or set up again"
+"""The reason of LeaseLost for a session of an earlier data directory. Clients compare it."""
 
 
 class Code(StrEnum):

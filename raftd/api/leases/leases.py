@@ -223,6 +223,11 @@ class Leases:
 
     # ---- sessions
 
+    @property
+    def node_id(self) -> str:
+        """The ID of the data directory to which this node's sessions belong."""
+        return self._node.core.disk.identity.node_id.hex()
+
     @asynccontextmanager
     async def session(
         self,
