@@ -175,12 +175,12 @@ def session(
     request: LockRequest | None = None,
     ttl: float | None = None,
     reserve: float = 0.0,
+    node_id: str | None = None,
 ) -> Call[LeaseState]:
     """Build the call that opens or resumes a session within `seconds`. Each reply reports until
     when the session is valid."""
-    parameters = _specified(
-        resume=resume, timeout_ms=None if seconds is None else daemon_timeout_ms(seconds)
-    )
+    timeout_ms = None if seconds is None else daemon_timeout_ms(seconds)
+    parameters = _specified(resume=resume, timeout_ms=timeout_ms, node_id=node_id)
     if ttl is not None and resume is None:
         parameters |= {"ttl_ms": round(ttl * 1000), "reserve_ms": int(reserve * 1000)}
     if request is not None:

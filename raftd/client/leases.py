@@ -20,11 +20,19 @@ from raftd.client.calls import LockRequest
 from raftd.client.connection import Connection
 from raftd.client.errors import CallError, Disconnected, NoAnswer, SessionLost, TimedOut
 from raftd.client.pool import Pool
-from raftd.client.protocol import Reply
+from raftd.client.protocol import INVALID_PARAMETER, Reply
 from raftd.client.refusals import explain
 from raftd.client.retries import RETRY_DELAY_S
 from raftd.client.values import LeaseState
-from raftd.errors import EXPIRED, Busy, CallFailed, LeaseLost, NoQuorum, OutcomeUnknown
+from raftd.errors import (
+    EXPIRED,
+    NODE_REPLACED,
+    Busy,
+    CallFailed,
+    LeaseLost,
+    NoQuorum,
+    OutcomeUnknown,
+)
 
 REVOKE_TIMEOUT_S = 1.0
 SESSION_TTL_S = 15.0
@@ -100,6 +108,8 @@ class AsyncSession:
         self._state = state
         self._reserve = reserve
         self._owner = os.getpid()
+        self._node_id: str | None = None
+        """The only node that may resume the session. None if an older node does not report it."""
         self._lost: str | None = None
         """Why the session was lost, or None while it is valid. Only the first reason is kept."""
         self._is_broken = False
@@ -191,7 +201,8 @@ class AsyncSession:
     async def aclose(self) -> None:
         self._mark_lost("the program has ended the session")
         try:
-            await _try_revoke(self._pool, self.id, self._owner)
+            if self._lost != NODE_REPLACED:  # otherwise the ID may be another program's
+                await _try_revoke(self._pool, self.id, self._owner)
         finally:
             await self._connection.aclose()
 
@@ -238,7 +249,7 @@ class AsyncSession:
         """Ask a restarted daemon to resume the same lease. Do not wait for its reply."""
         self._had_outage = True
         await self._connection.aclose()
-        call = calls.session(self.id, request=self._lock_request)
+        call = calls.session(self.id, request=self._lock_request, node_id=self._node_id)
         self._connection = await self._pool.begin(call, self._pool.deadline(self._poll_s))
         self._is_broken = False
 
@@ -246,6 +257,7 @@ class AsyncSession:
         """Record a reply, keeping the latest `until`: a restarted daemon can report an earlier time
         than its predecessor did, and both are valid."""
         state = _SESSION.answer(reply.parameters)
+        self._node_id = reply.parameters.get("node_id", self._node_id)
         until = self._state.until
         self._state = state if state.until >= until else replace(state, until=until)
         self._is_stale = self._state.until <= boot_time()
@@ -253,6 +265,9 @@ class AsyncSession:
     def _handle_error(self, error: CallError) -> None:
         """Handle an error reply: the daemon has closed the session, or cannot resume it yet."""
         self._is_broken = True
+        if error.name == INVALID_PARAMETER and error.parameters.get("parameter") == "node_id":
+            self._node_id = None  # the node was downgraded
+            return
         failure = explain(error, _SESSION.method)
         if isinstance(failure, LeaseLost):
             self._had_outage |= failure.reason == EXPIRED or self._state.until <= boot_time()

@@ -11,6 +11,7 @@ from raftd.api.base.limits import DEFAULT_TIMEOUT_MS, timeout_seconds, within
 from raftd.api.leases import leases as api
 from raftd.api.leases.locks import Locks
 from raftd.api.leases.sessions import LeaseValidity, Session
+from raftd.errors import NODE_REPLACED, LeaseLost
 from raftd.state_machine.kv.queries import Claim, Lease
 from raftd.varlink.handlers.call import Call, Reply
 from raftd.varlink.protocol import EXPECTED_MORE, CallError
@@ -89,12 +90,16 @@ class Leases:
         ttl_ms: int | None,
         reserve_ms: int | None,
         timeout_ms: int | None,
+        node_id: str | None,
     ) -> Reply:
         """Stream a session's state. Writes never time out, because a client that does not read the
         replies may still rely on its session."""
         if call.send is None:
             raise CallError(EXPECTED_MORE)
         within("resume", resume)
+        own_id = self._leases.node_id
+        if resume is not None and node_id not in {None, own_id}:
+            raise LeaseLost(resume, NODE_REPLACED)  # a new cluster reuses the IDs of leases
         if lock is not None:
             self._locks.check(lock, holders, caller=call.caller)
             if resume is None:
@@ -110,7 +115,8 @@ class Leases:
             with_file=file is True,
         ) as session:
             with self._leases.files.descriptors(session.id) as files:
-                await call.send(_state(session), timeout=math.inf, files=files)
+                first_reply = {**_state(session), "node_id": own_id}
+                await call.send(first_reply, timeout=math.inf, files=files)
             queue: AbstractContextManager[None] = nullcontext()
             if lock is not None:
                 queue = self._locks.queue(

@@ -1,4 +1,4 @@
-"""A watch notices that its node was set up again, and raises no false alarm otherwise."""
+"""Watches and sessions notice that their node was set up again, and raise no false alarm."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from raftd.client import CallFailed, Client, TimedOut, deadline
+from raftd.client import CallFailed, Client, SessionLost, TimedOut, deadline, leases, locks
 from tests.raftd.client.answers import change, event, item, keys
 from tests.raftd.client.outages import OUTAGES, World
 from tests.support.fake_daemon import SILENCE, Error, FakeDaemon, Raw, Stream
-from tests.support.waiting import PATIENCE_S
+from tests.support.waiting import PATIENCE_S, wait_until
 
 SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 4))]
 OLD_VERSION = {"version": "0.6.0", "node": "node1"}
@@ -62,6 +62,40 @@ async def test_a_mirror_follows_restarts_and_rebuilds(tmp_path, monkeypatch, see
             assert mirror == {each.key: each.text async for each in client.range("k/")}
             assert len(resyncs) == 1 + rebuilds
         tasks.cancel_scope.cancel()
+
+
+async def test_a_session_does_not_take_over_a_lease_of_the_new_cluster(tmp_path, monkeypatch):
+    for module in (deadline, leases, locks):
+        monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=trio.current_time))
+    monkeypatch.setattr(leases, "boot_time", trio.current_time)
+    world = World(tmp_path)
+    async with world.nodes.running():
+        client = await world.client()
+        for _ in range(5):
+            await client.put("k", "v")
+        old = await client.lock("a", ttl=60)
+        await world.nodes.replace_cluster(keeps_id=True)
+        await trio.sleep(8)
+        while (await client.put("k", "v")).revision < old.id - 1:
+            pass
+        async with await client.lock("a") as new:
+            assert new.id == old.id
+            with pytest.raises(SessionLost, match="set up again"):
+                await old.wait(1)
+            await old.aclose()
+            await new.wait(1)
+
+
+def test_a_session_survives_a_downgrade_of_its_node(daemon) -> None:
+    state = {"lease": 7, "ttl_ms": 60_000, "until_ms": round(leases.boot_time() + 600) * 1000}
+    rejected = Error("org.varlink.service.InvalidParameter", {"parameter": "node_id"})
+    answers = iter(
+        [Stream([state | {"node_id": "1"}, state], ends=True), rejected, Stream([state])]
+    )
+    daemon.answers["Session"] = lambda _: next(answers)
+    with Client(daemon.path) as client, client.session() as session:
+        wait_until(lambda: session.check() or len(daemon.asked("Session")) == 3, "it is resumed")
+    assert daemon.asked("Session")[1:] == [{"resume": 7, "node_id": "1"}, {"resume": 7}]
 
 
 def serve_in_turn(daemon: FakeDaemon, nodes: list[tuple[str | None, str | None]]) -> None:

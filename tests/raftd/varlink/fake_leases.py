@@ -26,6 +26,8 @@ LEAST_TTL_MS = 7000
 class FakeLeases:
     """The leases are in the tables of the fake node, so keys can be put with them."""
 
+    node_id = "1d"
+
     def __init__(self, node: FakeNode) -> None:
         self._node = node
         self._store = Store(cast("Node", node))

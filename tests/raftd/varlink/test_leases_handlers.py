@@ -81,7 +81,7 @@ def parameters_of(message: Message | None) -> Any:
 async def test_a_session_says_until_when_it_lasts(path: Path, node: FakeNode) -> None:
     async with serving(path, node):
         client, held = await begin(path)
-        assert held == {"lease": 1, "ttl_ms": 15_000, "until_ms": 1_015_000}
+        assert held == {"lease": 1, "ttl_ms": 15_000, "until_ms": 1_015_000, "node_id": "1d"}
         node.leases.renew(1, 1_004_000)
         assert parameters_of(await client.receive())["until_ms"] == 1_017_500  # 90 % of the TTL
         node.leases.lose(1, "closed by hand")
@@ -125,7 +125,7 @@ async def test_a_stop_of_the_daemon_leaves_the_lease_to_its_client(
     async with serving(path, node):
         node.leases.now_ms += 3000
         resumed, held = await begin(path, resume=1)
-        assert held == {"lease": 1, "ttl_ms": 15_000, "until_ms": 1_018_000}
+        assert held == {"lease": 1, "ttl_ms": 15_000, "until_ms": 1_018_000, "node_id": "1d"}
         other = await connect(path)
         reply = await other.call(SESSION, {"resume": 5}, more=True)
         assert error_name(reply) == "Lost"
