@@ -9,10 +9,9 @@ def main() -> int:
     try:
         with ExitOnInterrupt():
             from raftctl.cli import main as run_command  # noqa: PLC0415
-        status: int = run_command()
+        return run_command()
     except KeyboardInterrupt:
         return INTERRUPTED
-    return status
 
 
 if __name__ == "__main__":

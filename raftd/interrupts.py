@@ -8,7 +8,7 @@ a class. This module imports almost nothing, because nothing protects its own im
 import _signal  # type: ignore[import-not-found]  # `signal` takes milliseconds to load
 import os
 
-INTERRUPTED = 128 + _signal.SIGINT
+INTERRUPTED: int = 128 + _signal.SIGINT
 
 
 class ExitOnInterrupt:
