@@ -33,8 +33,9 @@ class Recovered(msgspec.Struct, frozen=True):
     """What a node finds on its disk when it starts.
 
     `term_runs` lists (first index, term) for each run of entries with equal terms, for the whole
-    log after the snapshot. `configurations` lists (index, configuration) of its CONFIGURATION
-    entries. `tail` contains the newest entries up to `last_index`, as far as memory allows.
+    log. The log may begin with entries that the snapshot covers, and then has the snapshot's last
+    entry. `configurations` lists (index, configuration) of the CONFIGURATION entries after the
+    snapshot. `tail` contains the newest entries up to `last_index`, as far as memory allows.
     """
 
     hard_state: HardState
@@ -43,3 +44,15 @@ class Recovered(msgspec.Struct, frozen=True):
     term_runs: tuple[tuple[int, int], ...] = ()
     configurations: tuple[tuple[int, Configuration], ...] = ()
     tail: tuple[Entry, ...] = ()
+
+    @property
+    def base_index(self) -> int:
+        """The index before the log's first entry."""
+        return self.term_runs[0][0] - 1 if self.term_runs else self.last_index
+
+    @property
+    def base_term(self) -> int | None:
+        """The term at `base_index`, or None if it was deleted with its entry."""
+        if self.base_index == self.snapshot.last_included_index:
+            return self.snapshot.last_included_term
+        return 0 if self.base_index == 0 else None

@@ -124,11 +124,9 @@ class State:
         self.current_term = recovered.hard_state.current_term
         self.voted_for = recovered.hard_state.voted_for
         self.snapshot = recovered.snapshot
-        first = recovered.term_runs[0][0] if recovered.term_runs else recovered.last_index + 1
-        base_is_snapshot = first - 1 == recovered.snapshot.last_included_index
         self.log = Log(
-            first - 1,
-            recovered.snapshot.last_included_term if base_is_snapshot else None,
+            recovered.base_index,
+            recovered.base_term,
             recovered.last_index,
             recovered.term_runs,
             recovered.tail,

@@ -239,10 +239,22 @@ def _recovered(found: DirectoryContents, wal: Wal, tail_bytes: int) -> Recovered
         found.hard_state,
         found.snapshot,
         wal.last_index,
-        wal.term_runs(above),
+        wal.term_runs(_first_usable_index(found)),
         tuple(pair for pair in found.recovery.log.configurations if pair[0] >= above),
         wal.tail(above, min(tail_bytes, START_TAIL_BYTES)),
     )
+
+
+def _first_usable_index(found: DirectoryContents) -> int:
+    """Return the first entry that the node may show, replay and send to a follower.
+
+    The entries that the snapshot covers are usable too. If the log has the snapshot's last entry
+    with its term, all earlier entries are committed (Log Matching). Otherwise the log has just been
+    restarted, and has no such entries. For the exception, see raftd.storage.first_release.
+    """
+    snapshot_index = found.snapshot.last_included_index
+    last_hidden = min(found.recovery.log.first_release_end, snapshot_index)
+    return max(found.first_index, last_hidden + 1)
 
 
 def _next_incarnation(files: Files, document: NodeDocument) -> NodeDocument:

@@ -15,6 +15,7 @@ import msgspec
 from raftd.raft import configuration
 from raftd.raft.configuration import Configuration
 from raftd.raft.log import EntryType
+from raftd.storage import first_release
 from raftd.storage.errors import DirectoryMismatch
 from raftd.storage.index import OFFSET_BITS, Index
 from raftd.storage.scan import Scan
@@ -31,6 +32,8 @@ class Replay:
     def __init__(self) -> None:
         self.index = Index(1)
         self.configurations: list[tuple[int, Configuration]] = []
+        self.first_release_end = 0
+        """No live entry after this index has the format of the first release."""
 
     def replay(self, scan: Scan) -> None:
         """Append the entries of one more segment. Raises DirectoryDamaged.
@@ -39,6 +42,7 @@ class Replay:
         unpack, sequence = HEADER.unpack_from, scan.header.sequence << OFFSET_BITS
         expected, term_now = self.index.next_index, self.index.last_term
         append = self.index.words.append
+        old_start = first_release.COMMAND_START
         for start, records, count, first in scan.frames():
             if first != expected:
                 self._supersede(scan, start, first)
@@ -55,7 +59,12 @@ class Replay:
                 if number != expected:
                     reason = f"expected entry {expected}, found entry {number}"
                     raise scan.damage(start + at, reason, expected)
-                if term != term_now or kind != _COMMAND:
+                if (
+                    term != term_now
+                    or kind != _COMMAND
+                    or not length
+                    or records[payload] == old_start
+                ):
                     self._replay_special(
                         scan, start + at, bytes(records[payload:stop]), number, term, kind
                     )
@@ -72,18 +81,21 @@ class Replay:
             reason = f"entry {first} follows entry {self.index.last_index}"
             raise scan.damage(position, reason, self.index.next_index)
         self.index.truncate_from(first)
+        self.first_release_end = min(self.first_release_end, first - 1)
         while self.configurations and self.configurations[-1][0] >= first:
             self.configurations.pop()
 
     def _replay_special(
         self, scan: Scan, position: int, payload: bytes, number: int, term: int, kind: int
     ) -> None:
-        """Handle a record that starts a new term or is not a command."""
+        """Handle a record that starts a new term or is not a command in the current format."""
         if not max(1, self.index.last_term) <= term < 2**63:
             reason = f"term {term} follows term {self.index.last_term}"
             raise scan.damage(position, reason, number)
         if term != self.index.last_term:
             self.index.runs.append((number, term))
+        if first_release.has_written(kind, payload):
+            self.first_release_end = number
         if kind == _CONFIGURATION:
             try:
                 members = configuration.decode(payload)

@@ -11,6 +11,7 @@ from click.testing import CliRunner
 
 from raftd.cli import cli
 from raftd.daemon.formats import prepare
+from raftd.errors import NoSuchState
 from raftd.node.applying import restoring
 from raftd.offline.migration import KEPT, KEYS
 from raftd.state_machine import features
@@ -125,6 +126,22 @@ def test_skipped_commands_stay_skipped_and_their_keys_are_kept(tmp_path, caplog,
     assert caplog.text.count(f"raftd restore {directory / KEPT / KEYS}") == 1
     assert keys_in(directory / KEPT / KEYS) == expected["skipped"]
     assert "put last" in raftd("inspect", directory / KEPT, "--entries", "1-30")
+
+
+async def test_skipped_commands_are_neither_sent_nor_replayed(autojump_clock, tmp_path):
+    """Only the snapshot keeps them from being applied, even if their archive was deleted."""
+    expected = unpack(f"{V0_1_0B}-skipped", tmp_path)
+    directory = tmp_path / "node1"
+    prepare(directory, "node1")
+    last_skipped = max(revision for *_, revision in keys_in(directory / KEPT / KEYS))
+    shutil.rmtree(directory / KEPT)
+    async with upgraded(tmp_path, expected["members"]) as cluster:
+        host = cluster["node1"]
+        assert host.disk.first_index == 1
+        assert host.node.core.state.log.first_index > last_skipped
+        with pytest.raises(NoSuchState):
+            async with host.node.state(last_skipped):
+                pass
 
 
 LONG = (f"{V0_1_0A}-restored", f"{V0_1_0A}-returned", f"{V0_1_0B}-skipped", f"{V0_1_0B}-refused")

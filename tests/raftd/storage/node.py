@@ -86,7 +86,10 @@ def view(disk: Disk) -> View:
         read = disk.read(end + 1, disk.last_index, 1 << 30)
         assert tuple(found.record for found in read) == log
     assert disk.first_index <= end + 1
-    assert recovered.term_runs == runs(recovered.tail)
+    assert recovered.base_index == disk.first_index - 1
+    assert recovered.term_runs == runs(whole_log(disk))
+    if disk.first_index <= end:
+        assert disk.read(end, end, 1)[0].term == snapshot.last_included_term
     assert disk.snapshot == snapshot
     return View(
         recovered.hard_state,
@@ -96,6 +99,13 @@ def view(disk: Disk) -> View:
         disk.read_snapshot(0, snapshot.size),
         tuple(sorted(disk.known_peers.items())),
     )
+
+
+def whole_log(disk: Disk) -> list[Entry]:
+    """Return all entries on the disk, including those that the snapshot covers."""
+    if disk.first_index > disk.last_index:
+        return []
+    return disk.read(disk.first_index, disk.last_index, 1 << 30)
 
 
 def runs(found: Iterable[Entry]) -> tuple[tuple[int, int], ...]:

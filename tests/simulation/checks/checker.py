@@ -34,7 +34,7 @@ from raftd.raft.update import Update
 from raftd.state_machine.replay import ID_IN_RECORD
 from raftd.wire import record
 from tests.simulation.checks.members import check_changed, check_standing
-from tests.simulation.checks.recovery import check_recovered
+from tests.simulation.checks.recovery import check_covered, check_recovered
 from tests.simulation.checks.shadow import ShadowLog
 from tests.simulation.simulator.host import Host
 from tests.simulation.simulator.violation import Violation
@@ -84,6 +84,7 @@ class Checker:
     def recovers(self, host: Host, recovered: Recovered) -> None:
         """What a new life found on its disk."""
         check_recovered(host, recovered)
+        check_covered(host, recovered, self.committed)
 
     def begins(self, process: Process) -> None:
         """A new life, and where it says it starts."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from raftd.raft.log import Log
 from raftd.raft.persistent import HardState, Recovered, SnapshotMetadata
 from tests.simulation.checks.shadow import ShadowLog, terms_of
 from tests.simulation.simulator.host import Host
@@ -32,6 +33,19 @@ def check_recovered(host: Host, recovered: Recovered) -> None:
         f" promised to keep a snapshot up to {durable.snapshot.last_included_index} and entries up"
         f" to {promised.last_index} of term {promised.last_term}",
     )
+
+
+def check_covered(host: Host, recovered: Recovered, committed: list[int]) -> None:
+    """The entries that both the log and the snapshot have are the committed ones. `committed` has
+    the terms of these from index 1 on."""
+    log = Log(recovered.base_index, recovered.base_term, recovered.last_index, recovered.term_runs)
+    for index in range(log.first_index, recovered.snapshot.last_included_index + 1):
+        if log.term(index) != committed[index - 1]:
+            raise Violation(
+                "durable state",
+                f"{host.name} comes back with entry {index} of term {log.term(index)} in front of"
+                f" its snapshot, but one of term {committed[index - 1]} was committed",
+            )
 
 
 def _possible(host: Host) -> list[tuple[ShadowLog, SnapshotMetadata]]:
