@@ -6,6 +6,7 @@ import tempfile
 import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, closing
+from errno import ENOENT
 from pathlib import Path
 
 import trio
@@ -21,7 +22,7 @@ from raftd.raft.persistent import SnapshotMetadata
 from raftd.scheduler.thread_limit import ThreadLimit
 from raftd.state_machine.formats import FIRST_RELEASE
 from raftd.state_machine.replay import replay
-from raftd.storage.disk import SnapshotReader, StorageError
+from raftd.storage.disk import DiskFull, SnapshotReader, StorageError
 
 THREADS = 3
 _RESCUE_DIRECTORY = "/var/tmp"  # noqa: S108 - only through tempfile
@@ -64,6 +65,7 @@ class History:
         try:
             await self._snapshots.take()
         except SnapshotFailed as error:
+            self._notice_deletion(error)
             if not self._must_rescue:
                 raise Refused(f"cannot take a snapshot: {error}") from error
             async with self.state(None) as saved:
@@ -101,6 +103,13 @@ class History:
     def _must_rescue(self) -> bool:
         return self._health.data_lost and self._health.wrong_state is None
 
+    def _notice_deletion(self, error: SnapshotFailed | StorageError) -> None:
+        """Record that data is lost if a missing file or directory has caused `error`. The periodic
+        examination of the node's files may not notice that for half a minute."""
+        cause = error.__cause__
+        if isinstance(cause, OSError | DiskFull) and cause.errno == ENOENT:
+            self._health.set_data_lost(is_lost=True)
+
     async def _rescued(self) -> SnapshotReader:
         """Copy the current state without using the data directory. Raises Refused."""
         try:
@@ -121,16 +130,23 @@ class History:
             return self._disk.open_file(path, SnapshotMetadata(index, 0, self._disk.initial))
 
     async def _newest(self) -> SnapshotReader:
-        if self._must_rescue:
-            return await self._rescued()
+        try:
+            if not self._must_rescue:
+                return await self._stored()
+        except (SnapshotFailed, StorageError) as error:
+            self._notice_deletion(error)
+            if not self._must_rescue:
+                raise Refused(f"cannot provide a snapshot: {error}") from error
+        return await self._rescued()
+
+    async def _stored(self) -> SnapshotReader:
+        """Open the snapshot in the data directory. Raises SnapshotFailed, StorageError, Refused."""
         file = self._disk.snapshot_file
         if file is None or await self._in_thread(self._machine.format_of, file) == FIRST_RELEASE:
-            await self.take()
-        try:
-            reader = await self._in_thread(self._disk.open_snapshot)
-        except StorageError as error:
-            raise Refused(str(error)) from error
-        assert reader is not None
+            await self._snapshots.take()
+        reader = await self._in_thread(self._disk.open_snapshot)
+        if reader is None:
+            raise Refused("no entry has been applied yet")
         return reader
 
     async def _replayed(self, at: int) -> SnapshotReader:
