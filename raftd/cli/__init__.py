@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import sys
+from pathlib import Path
 from typing import Any
 
 import click
 
 from raftd import __version__
+from raftd.config import places, say
 from raftd.config.check_config import check_config
 from raftd.daemon.run import run
 from raftd.exit_status import MEANINGS, ExitStatus
@@ -37,7 +39,9 @@ Environment:
 
 
 class _Commands(click.Group):
-    """A command group that exits with status 64 after a usage error, instead of click's 2."""
+    """A command group that exits with status 64 after a usage error, instead of click's 2.
+
+    It also reports a missing home or working directory, which any command's paths can depend on."""
 
     def main(self, *args: Any, **kwargs: Any) -> Any:
         try:
@@ -46,6 +50,20 @@ class _Commands(click.Group):
             if ended.code == click.UsageError.exit_code:
                 sys.exit(ExitStatus.USAGE)
             raise
+        except places.NoHome as error:
+            say.fail(str(error), ExitStatus.USAGE)
+        except FileNotFoundError:
+            if _has_working_directory():
+                raise
+            say.fail("the working directory was deleted; change to another one", ExitStatus.USAGE)
+
+
+def _has_working_directory() -> bool:
+    try:
+        Path.cwd()
+    except FileNotFoundError:
+        return False
+    return True
 
 
 @click.group(

@@ -103,7 +103,14 @@ def _rows(config: Config) -> Iterator[tuple[str, object]]:
 def only_configuration() -> Path:
     """Return the only file in the configuration directory. Exit if there are none or several."""
     directory = places.configuration_directory()
-    files = sorted(directory.glob("*.toml"))
+    try:
+        files = places.configuration_files()
+    except OSError as error:
+        say.fail(
+            f"cannot look for a configuration in {directory}: {error.strerror}; check HOME, or"
+            " specify a configuration with --config FILE",
+            ExitStatus.USAGE,
+        )
     if len(files) != 1:
         say.fail(
             f"found {len(files) or 'no'} configurations in {directory}; specify one with --config"

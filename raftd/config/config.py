@@ -363,7 +363,10 @@ class _Reading:
     def _add_places(self, name: str, values: dict[str, Any], given: Mapping[str, object]) -> None:
         system = places.is_system(self._source)
         if "data_dir" not in given:
-            values["data_dir"] = places.data_directory(name, system=system)
+            try:
+                values["data_dir"] = places.data_directory(name, system=system)
+            except places.NoHome as error:
+                self._problem("data_dir", f"there is no default path ({error}); set one")
         if "socket" not in given:
             try:
                 values["socket"] = settings.socket_path(str(places.socket(name, system=system)))

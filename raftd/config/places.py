@@ -8,11 +8,19 @@ from __future__ import annotations
 
 import os
 import warnings
+from collections.abc import Callable
 from pathlib import Path
 
 import platformdirs
 
 SYSTEM_CONFIGURATION = Path("/etc/raftd")
+
+
+class NoHome(Exception):
+    """A default path is in the user's home directory, but the user has none."""
+
+    def __init__(self) -> None:
+        super().__init__(f"cannot find a home directory for user {os.geteuid()}; set HOME")
 
 
 def is_system(configuration: Path) -> bool:
@@ -21,19 +29,38 @@ def is_system(configuration: Path) -> bool:
 
 
 def configuration_directory() -> Path:
-    """Return the directory of this user's NODE.toml files."""
-    return SYSTEM_CONFIGURATION if os.geteuid() == 0 else platformdirs.user_config_path("raftd")
+    """Return the directory of this user's NODE.toml files. Raises NoHome."""
+    return SYSTEM_CONFIGURATION if os.geteuid() == 0 else _in_home(platformdirs.user_config_path)
+
+
+def configuration_files() -> list[Path]:
+    """Return this user's NODE.toml files. Raises NoHome, OSError."""
+    try:
+        paths = sorted(configuration_directory().iterdir())
+    except (FileNotFoundError, NotADirectoryError):
+        return []
+    return [path for path in paths if path.name.endswith(".toml")]
 
 
 def data_directory(node: str, *, system: bool) -> Path:
-    own = Path("/var/lib/raftd") if system else platformdirs.user_data_path("raftd")
-    return _given_by_systemd("STATE_DIRECTORY", node) or own / node
+    """Return the node's data directory. Raises NoHome."""
+    if given := _given_by_systemd("STATE_DIRECTORY", node):
+        return given
+    parent = Path("/var/lib/raftd") if system else _in_home(platformdirs.user_data_path)
+    return parent / node
 
 
 def socket(node: str, *, system: bool) -> Path:
     """Return the node's socket path. Raises OSError if the user has no safe runtime directory."""
     given = _given_by_systemd("RUNTIME_DIRECTORY", node)
     return (given or _runtime_directory(system) / node) / "raftd.sock"
+
+
+def _in_home(find: Callable[[str], Path]) -> Path:
+    try:
+        return find("raftd")
+    except RuntimeError as error:
+        raise NoHome from error
 
 
 def _runtime_directory(system: bool) -> Path:

@@ -93,15 +93,22 @@ def is_trial(file: Path) -> bool:
 
 
 def is_configured() -> bool:
-    """Return whether this host has a configuration besides that of a new installation."""
-    return not all(map(is_trial, places.configuration_directory().glob("*.toml")))
+    """Return whether this host has a configuration besides that of a new installation. If its
+    directory cannot be read, it may have one."""
+    try:
+        return not all(map(is_trial, places.configuration_files()))
+    except OSError:
+        return True
 
 
 def remove_trial(chosen: Path | None = None, *, warn: bool = True) -> None:
     """Remove the node1.toml of a new installation if nobody has changed it, its node has no data,
     and this host has another configuration. Keep it if it is the `chosen` one."""
-    file = places.configuration_directory() / "node1.toml"
-    is_only = list(file.parent.glob("*.toml")) == [file]
+    try:
+        file = places.configuration_directory() / "node1.toml"
+        is_only = places.configuration_files() == [file]
+    except (OSError, places.NoHome):
+        return
     is_chosen = chosen is not None and chosen.absolute() == file
     if is_only or is_chosen or not is_trial(file):
         return
