@@ -19,6 +19,7 @@ from raftd.raft.log import Entry, EntryType
 from raftd.state_machine import replay, state_hash
 from raftd.state_machine.kv import describe, writers
 from raftd.storage.disk import DirectoryDamaged, DirectoryMismatch
+from raftd.storage.errors import REMEDY
 from raftd.storage.opening import DirectoryContents
 from raftd.wire import record
 
@@ -27,6 +28,13 @@ DIRECTORY = click.argument(
     metavar="DIR",
     type=click.Path(path_type=Path, file_okay=False, resolve_path=True),
 )
+
+_NEVER_CHECKED = (
+    "the keys in state/kv.db",
+    "the files of events, sessions and the etcd port's CA",
+    "whether the data agrees with other members",
+)
+_NOT_CHECKED_AFTER_FAULT = "whether the remaining files are consistent with each other"
 
 
 @click.command("inspect", short_help="Check the data directory of a stopped node for corruption.")
@@ -42,8 +50,9 @@ def inspect(directory: Path, wanted: str | None, as_json: bool) -> None:
     """Check the data directory DIR of a stopped node for corruption.
 
     Use this command to find out why a node does not start, or to compare the surviving nodes before
-    `raftd recover`. It reads the whole directory, verifies every checksum, and shows the node's
-    term, members, snapshots and log. It does not modify the data.
+    `raftd recover`. It verifies every checksum of the node's identity, term, snapshots and log, and
+    shows them. It lists what it has not checked, such as the keys in state/kv.db. It does not
+    modify the data.
 
     With --json, `whole` is true only if both `fault` (why the node cannot use the directory) and
     `faults` (the corrupt files, including those that the node no longer needs) are empty.
@@ -80,6 +89,8 @@ def _show(stopped: Stopped, found: Survey, loaded: DirectoryContents | None) -> 
         size = f"{snapshot.metadata.size} bytes" if snapshot.metadata is not None else "damaged"
         pairs.append(("Snapshot", f"up to entry {snapshot.index} of term {snapshot.term}, {size}"))
     pairs += [("Unused", str(path)) for path in found.leftovers]
+    for number, part in enumerate(_not_checked(has_fault=loaded is None)):
+        pairs.append(("" if number else "Not checked", part))
     offline.print_rows(pairs)
     if found.segments:
         click.echo()
@@ -88,7 +99,7 @@ def _show(stopped: Stopped, found: Survey, loaded: DirectoryContents | None) -> 
             [_segment_row(each) for each in found.segments],
         )
     for fault in found.faults:
-        click.echo(f"\ndamaged: {offline.escape(str(fault))}")
+        click.echo(f"\ndamaged: {offline.escape(str(fault).removesuffix(f' {REMEDY}'))}")
     if loaded is not None:
         click.echo()
         for note in loaded.recovery.notes:
@@ -103,6 +114,13 @@ def _show(stopped: Stopped, found: Survey, loaded: DirectoryContents | None) -> 
         if found.faults:
             verdict = "The node no longer needs the corrupt files"
         click.echo(f"{verdict}, {outlook}.")
+
+
+def _not_checked(*, has_fault: bool) -> list[str]:
+    """Return what the result says nothing about. The checks of a start end at the first fault."""
+    if has_fault:
+        return [*_NEVER_CHECKED, _NOT_CHECKED_AFTER_FAULT]
+    return list(_NEVER_CHECKED)
 
 
 def _identity_rows(found: Survey) -> list[tuple[str, str]]:
@@ -226,6 +244,7 @@ def _json(found: Survey, loaded: DirectoryContents | None, fault: Exception | No
         "last_index": None,
         "last_term": None,
         "notes": [],
+        "not_checked": _not_checked(has_fault=fault is not None),
     }
     if found.document:
         fields["node"] = found.document.identity.name

@@ -14,6 +14,8 @@ import click
 import msgspec
 
 import raftd
+from raftd.config import say
+from raftd.exit_status import ExitStatus
 from raftd.node.applying import restoring
 from raftd.node.keys import tokens
 from raftd.node.keys.keyring import Keyring, KeyStore
@@ -62,7 +64,14 @@ class Plan(msgspec.Struct, frozen=True):
     help="Write the node's state to the new backup FILE, and leave DIR unchanged. `raftd restore` "
     "can create a cluster of any size from this backup.",
 )
-def recover(directory: Path, digest: str | None, file: Path | None) -> None:
+@click.option(
+    "--stale",
+    "is_stale",
+    is_flag=True,
+    help="With --to, save the keys in DIR/state/kv.db even if other files in DIR are corrupt. The "
+    "backup is marked as stale, because it may lack acknowledged writes.",
+)
+def recover(directory: Path, digest: str | None, file: Path | None, is_stale: bool) -> None:
     """Create a new cluster from the data directory DIR of a stopped node.
 
     Use this command for disaster recovery when the cluster has permanently lost its quorum. It
@@ -75,11 +84,17 @@ def recover(directory: Path, digest: str | None, file: Path | None) -> None:
 
     Recover only one node. The other members can join the new cluster only with empty data
     directories.
+
+    If DIR has the only copy of the data and `raftd repair` cannot repair it, save its keys with
+    --to FILE --stale, and run `raftd restore FILE`.
     """
     # The daemon does not need this module, and DIR's owner may be unable to read it.
     from raftd.http.own_certificate import keep_authority  # noqa: PLC0415
 
     offline.reject_stdout(file)
+    if is_stale:
+        _save_stale(directory, file)
+        return
     with offline.exit_statuses(), _created(file) as target:
         offline.become_owner_of(directory)
         if target is None and replacing.is_unfinished(REAL_FILES, directory):
@@ -104,6 +119,21 @@ def recover(directory: Path, digest: str | None, file: Path | None) -> None:
             offline.confirm_plan(digest_of(plan), digest, f"raftd recover {directory}")
             invited = _recover(stopped, loaded, plan, keep_authority)
         _finish(directory, invited)
+
+
+def _save_stale(directory: Path, file: Path | None) -> None:
+    from raftd.offline import salvage  # noqa: PLC0415 - the daemon does not need it
+
+    if file is None:
+        say.fail("--stale only writes a backup; add --to FILE", ExitStatus.USAGE)
+    with (
+        offline.exit_statuses(),
+        _created(file) as target,
+        offline.open_stopped(directory) as stopped,
+    ):
+        assert target is not None
+        saved = salvage.save(stopped, target)
+    salvage.report(saved, directory, file)
 
 
 @contextmanager

@@ -19,6 +19,7 @@ afterwards. The removed data is saved in a separate directory.
 from __future__ import annotations
 
 import hashlib
+import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -46,11 +47,20 @@ _CHUNK_BYTES = 1 << 20
 class Irreparable(StorageError):
     """The directory is corrupt, and no repair can fix it."""
 
-    def __init__(self, path: Path, fault: DirectoryDamaged) -> None:
+    def __init__(self, stopped: Stopped, fault: DirectoryDamaged) -> None:
+        last_resort = "restore a backup with `raftd restore`"
+        if stopped.last_applied():
+            last_resort = f"save the keys in its state with `{salvage_command(stopped.path)}`"
         super().__init__(
-            f"{path} cannot be repaired: {fault.file}: {fault.reason}. Replace this member. If the"
-            " cluster has permanently lost its quorum, see `raftd restore` and `raftd recover`."
+            f"{stopped.path} cannot be repaired: {fault.file}: {fault.reason}. If the rest of the"
+            " cluster has a quorum, replace this member. If not, run `raftd recover` on a member"
+            f" whose data is intact. If there is no such member, {last_resort}."
         )
+
+
+def salvage_command(directory: Path) -> str:
+    """Return the command that saves the keys of a corrupt directory (salvage.py)."""
+    return f"raftd recover {shlex.quote(str(directory))} --to ~/raftd.stale.db --stale"
 
 
 class Cut(msgspec.Struct, frozen=True):
@@ -105,7 +115,7 @@ def make_plan(stopped: Stopped) -> Plan:
             for option in _candidates(stopped, found, error):
                 if (plan := option.plan(stopped, found, error.last_index or 0)) is not None:
                     return plan
-        raise Irreparable(stopped.path, error) from error
+        raise Irreparable(stopped, error) from error
     require_key(stopped, loaded)
     return Plan(loaded.document.identity.name, _torn(loaded), None, loaded.last_index)
 

@@ -8,7 +8,7 @@ import click
 
 from raftd.offline import offline
 from raftd.offline.inspect import DIRECTORY
-from raftd.offline.repair import Cut, Plan, apply_plan, make_plan
+from raftd.offline.repair import Cut, Plan, apply_plan, make_plan, salvage_command
 
 
 @click.command("repair", short_help="Repair the corrupt data directory of a stopped node.")
@@ -24,7 +24,8 @@ def repair(directory: Path, digest: str | None) -> None:
     shows a plan and asks you to confirm it by typing the plan's hash. After such a repair, the node
     cannot rejoin its cluster; it can only start a new one with `raftd recover`.
 
-    The removed data is saved in DIR/set-aside-TIME.
+    The removed data is saved in DIR/set-aside-TIME. If no repair is possible, `raftd recover
+    --stale` may still save the keys.
     """
     with offline.exit_statuses(), offline.open_stopped(directory) as stopped:
         plan = make_plan(stopped)
@@ -34,11 +35,21 @@ def repair(directory: Path, digest: str | None) -> None:
         aside = directory / f"set-aside-{offline.timestamp()}"
         _show(plan, directory, aside)
         if plan.lost is not None:
+            _show_keys_in_state(stopped.last_applied(), plan, directory)
             offline.confirm_plan(plan.digest, digest, f"raftd repair {directory}")
         apply_plan(stopped, plan, aside)
         loaded = stopped.load()
         click.echo(
             f"Done: the log ends at entry {loaded.last_index}. The removed data is in {aside}."
+        )
+
+
+def _show_keys_in_state(applied: int, plan: Plan, directory: Path) -> None:
+    """Say how to save the writes that the state has, but that the repair removes from the log."""
+    if applied > plan.last_index:
+        click.echo(
+            f"\nThe state still has the writes up to entry {applied}. Before the repair, save them:"
+            f"\n\n    {salvage_command(directory)}\n"
         )
 
 

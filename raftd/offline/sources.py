@@ -68,6 +68,11 @@ class BackupSource:
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
         self.info = backup.read(file)
+        if self.info.is_marked_stale:
+            say.warning(
+                f"{file.name} is a stale backup from the state of a stopped node: it ends at entry"
+                f" {self.info.last_included_index}, and may lack later acknowledged writes"
+            )
 
     def write_state(self, first_index: int, path: Path) -> None:
         self.copy_state(path, "restoring")

@@ -7,7 +7,7 @@ and checks everything that a node reads at startup, and changes nothing.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager
 from pathlib import Path
 from typing import Self
 
@@ -23,6 +23,7 @@ from raftd.storage.errors import DirectoryMismatch, storage_errors
 from raftd.storage.files import Files
 from raftd.storage.hard_state import HardStateFile
 from raftd.storage.opening import DirectoryContents, read_contents
+from raftd.storage.recovery import Recovery
 from raftd.storage.snapshots import Snapshots
 from raftd.storage.wal import Wal
 
@@ -63,18 +64,26 @@ class Stopped:
                     "raftd was interrupted while creating this directory, so it contains no data;"
                     " start the node, or run `raftd restore` again",
                 )
-            last_applied = None if any_end else lambda: self._last_applied(self.path)
+            last_applied = None if any_end else self.last_applied
             _check_format(self.path / "state" / "kv.db")
             found = read_contents(files, directory, document, last_applied)
             if found.snapshot_file is not None:
                 _check_format(found.snapshot_file)
             return found
 
-    @contextmanager
-    def log(self, found: DirectoryContents) -> Iterator[Log]:
+    def last_applied(self) -> int:
+        """Return the last entry that the state has applied, or 0 if the state cannot be read."""
+        return self._last_applied(self.path)
+
+    def log(self, found: DirectoryContents) -> AbstractContextManager[Log]:
         """Open the directory's log. `found` is the result of `load`."""
+        return self.log_of(found.recovery)
+
+    @contextmanager
+    def log_of(self, recovery: Recovery) -> Iterator[Log]:
+        """Open a log that was read without the rest of the directory."""
         with storage_errors("read", self.path):
-            wal = Wal(self.files, found.recovery, _SEGMENT_BYTES)
+            wal = Wal(self.files, recovery, _SEGMENT_BYTES)
         try:
             yield Log(wal)
         finally:

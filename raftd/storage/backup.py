@@ -26,6 +26,9 @@ from zlib import crc32
 
 MAGIC = b"raftd-backup"
 FORMAT = 1
+STALE = "+stale"
+"""Ends the `version` of a backup that was saved from a corrupt data directory. The mark is not a
+field, because earlier releases reject unknown fields. They show the version."""
 _END = 8 + 4 + len(MAGIC)
 _MAX_BODY = 4 << 20
 _PIECE = 1 << 20
@@ -63,6 +66,11 @@ class Backup(NamedTuple):
     time_ms: int
     size: int = 0
     sha256: str = ""
+
+    @property
+    def is_marked_stale(self) -> bool:
+        """Whether the file records that it may lack acknowledged writes. Not all stale ones do."""
+        return self.version.endswith(STALE)
 
 
 class Writer:

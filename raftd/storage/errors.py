@@ -12,7 +12,8 @@ from raftd.exit_status import ExitStatus
 
 REMEDY = (
     "Nothing was changed. If the rest of the cluster has a quorum, replace this member; otherwise,"
-    " see `raftd repair`."
+    " see `raftd repair`. If no repair is possible, `raftd recover DIR --to FILE --stale` may still"
+    " save the keys."
 )
 _FULL = (codes.ENOSPC, codes.EDQUOT)
 _HINTS = {

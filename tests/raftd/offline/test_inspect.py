@@ -86,3 +86,9 @@ def test_missing_entries_exit_with_status_64(directory: Path, wanted: str, messa
 
 def test_a_range_beyond_the_end_of_the_log_lists_the_existing_entries(directory: Path) -> None:
     assert len(raftd("inspect", directory, "--entries", "60-80").stdout.splitlines()) == 2
+
+
+def test_the_result_says_what_was_not_checked(directory: Path) -> None:
+    assert "Not checked  the keys in state/kv.db" in raftd("inspect", directory).stdout
+    not_checked = json.loads(raftd("inspect", directory, "--json").stdout)["not_checked"]
+    assert "the keys in state/kv.db" in not_checked
