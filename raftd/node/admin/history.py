@@ -104,7 +104,10 @@ class History:
 
     @property
     def _must_rescue(self) -> bool:
-        return self._health.data_lost and self._health.wrong_state is None
+        """Whether the state is sound, but the data directory cannot provide a snapshot of it."""
+        health = self._health
+        is_corrupt = self._disk.snapshot_file in health.damage
+        return (health.data_lost or is_corrupt) and health.wrong_state is None
 
     def _notice_deletion(self, error: SnapshotFailed | StorageError) -> None:
         """Record that data is lost if a missing file or directory has caused `error`. The periodic

@@ -240,3 +240,19 @@ async def test_a_corrupt_snapshot_is_never_handed_out(
             await fetch(snapshot.last_included_index if is_replayed else None)
         await until(lambda: repairs(host))
         assert b"a value to damage" in await fetch(None)
+
+
+async def test_a_backup_works_while_a_corrupt_snapshot_cannot_be_replaced(
+    autojump_clock, tmp_path
+) -> None:
+    async with small(tmp_path, 2) as cluster:
+        leader = await cluster.leader()
+        await leader.put("key", "a value to damage")
+        (follower,) = await cluster.followers()
+        await cluster.crash(follower.name)
+        await leader.node.take_snapshot()
+        file = leader.disk.snapshot_file
+        flip(file, file.read_bytes().index(b"a value to damage"))
+        assert "needs a write" in (await verify(leader)).why_not_repaired
+        async with leader.node.state(None) as state:
+            assert b"a value to damage" in await state.read(0, state.info.size)
