@@ -66,8 +66,8 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
     """Empty if the node opens no port for other nodes."""
     advertise: str
     members: dict[str, str]
-    """The initial members, name -> address. They are only used to create the data directory. A
-    single node may have an empty address."""
+    """The initial members, name -> address. They are used to create the data directory, and to
+    find members that have moved. A single node may have an empty address."""
     cluster: str = ""
     join: Join | None = None
     """Set only for a node that was added to an existing cluster."""
@@ -363,7 +363,10 @@ class _Reading:
     def _add_places(self, name: str, values: dict[str, Any], given: Mapping[str, object]) -> None:
         system = places.is_system(self._source)
         if "data_dir" not in given:
-            values["data_dir"] = places.data_directory(name, system=system)
+            try:
+                values["data_dir"] = places.data_directory(name, system=system)
+            except places.NoHome as error:
+                self._problem("data_dir", f"there is no default path ({error}); set one")
         if "socket" not in given:
             try:
                 values["socket"] = settings.socket_path(str(places.socket(name, system=system)))

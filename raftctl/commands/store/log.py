@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Protocol
 
 import click
 
-from raftctl.output import log_view
+from raftctl.commands.store.log_verify import verify
+from raftctl.output import log_end, log_view
 from raftctl.output.command_session import CommandSession
 from raftctl.output.live_log import LiveLog
 from raftctl.output.log_view import EntryLines
@@ -32,6 +33,7 @@ raftctl log tail -n 20
 raftctl log tail -f
 raftctl log show 42
 raftctl log info
+raftctl log verify
 """
 
 
@@ -132,6 +134,9 @@ def info(session: CommandSession) -> None:
         printer.lines(log_view.information(answer, printer.columns, printer.paint))
 
 
+log.add_command(verify)
+
+
 class _Sink(Protocol):
     def show(self, entries: Sequence[Entry]) -> None:
         """Print entries, or new states of entries."""
@@ -190,6 +195,7 @@ def _follow(
     held = _held(session)
     if first is not None:
         _require_in_log(held, first, None)
+        log_end.warn_if_beyond(held, first)
     else:
         first = _start(session, held, _DEFAULT_COUNT if lines is None else lines, hidden)
     session.printer.end_with_reader()

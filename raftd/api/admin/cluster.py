@@ -14,6 +14,7 @@ from raftd.node.admin.history import SavedState
 from raftd.node.admin.log_view import LogFollower
 from raftd.node.admin.reports import ClusterStatus, LogEntry, LogInfo, SnapshotInfo
 from raftd.node.events.event import Record
+from raftd.node.integrity.monitor import OnProgress, VerificationReport
 from raftd.node.node import Node
 
 log = logging.getLogger("raftd.node")
@@ -29,6 +30,15 @@ class Cluster:
     @property
     def name(self) -> str:
         return self._node.name
+
+    @property
+    def cluster_id(self) -> str:
+        return self._node.core.disk.identity.cluster_id.hex()
+
+    @property
+    def node_id(self) -> str:
+        """The ID of this node's data directory, which a restart does not change."""
+        return self._node.core.disk.identity.node_id.hex()
 
     async def status(self, *, caller: Caller, timeout: float) -> ClusterStatus:
         check(caller, Action.STATUS)
@@ -75,6 +85,10 @@ class Cluster:
     def log_follower(self, first: int | None, count: int, *, caller: Caller) -> LogFollower:
         check(caller, Action.INSPECT)
         return self._node.log_follower(first, count)
+
+    async def verify_log(self, on_progress: OnProgress, *, caller: Caller) -> VerificationReport:
+        check(caller, Action.INSPECT)
+        return await self._node.verify_log(on_progress)
 
     # ---- snapshots
 

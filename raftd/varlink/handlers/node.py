@@ -29,7 +29,12 @@ class NodeCalls(MembersAndClients):
         return {"metrics": metrics, "status": status}
 
     def get_version(self, _: Call) -> Reply:
-        return {"version": __version__, "node": self._cluster.name}
+        return {
+            "version": __version__,
+            "node": self._cluster.name,
+            "cluster_id": self._cluster.cluster_id,
+            "node_id": self._cluster.node_id,
+        }
 
     async def get_events(self, call: Call, timeout_ms: int | None) -> Reply:
         timeout = timeout_seconds(timeout_ms, STATUS_TIMEOUT_MS)
@@ -57,6 +62,15 @@ class NodeCalls(MembersAndClients):
     async def get_log_entry(self, call: Call, index: int) -> Reply:
         entry, payload = await self._cluster.log_entry(index, caller=call.caller)
         return {"entry": entry, "payload": payload}
+
+    async def verify_log(self, call: Call) -> Reply:
+        async def send_progress(done_bytes: int, total_bytes: int) -> None:
+            if call.send is not None:
+                await call.send({"done_bytes": done_bytes, "total_bytes": total_bytes})
+
+        result = await self._cluster.verify_log(send_progress, caller=call.caller)
+        size = result.size_bytes
+        return {"done_bytes": size, "total_bytes": size, "verification": result}
 
     async def read_log(
         self, call: Call, first: int | None, count: int | None, follow: bool | None

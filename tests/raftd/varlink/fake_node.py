@@ -23,6 +23,7 @@ from raftd.node.admin.reports import (
     QuorumReport,
     SnapshotInfo,
 )
+from raftd.node.integrity.monitor import DamageReport, VerificationReport
 from raftd.node.node import Node
 from raftd.raft.changes import (
     AddMember,
@@ -126,7 +127,8 @@ class FakeNode:
         self.members: tuple[str, ...] = ()
         """If there are some, the algorithm's rules for them decide whether a change is refused."""
         self.drains: list[tuple[str | None, bool, bool]] = []
-        self.core = SimpleNamespace(scheduler=None)
+        identity = SimpleNamespace(cluster_id=b"\xc1", node_id=b"\x1d")
+        self.core = SimpleNamespace(scheduler=None, disk=SimpleNamespace(identity=identity))
         self.leases = FakeLeases(self)
         self.renewals = SimpleNamespace(on_announced=[], voter=SimpleNamespace(leases={}))
         self.problem: str | None = None
@@ -259,6 +261,12 @@ class FakeNode:
         count = min(count, 1000)
         start = max(0, len(self.log) - count) if first is None else max(first, 1) - 1
         return self.log[start : start + count]
+
+    async def verify_log(self, on_progress) -> VerificationReport:
+        await self._checkpoint()
+        await on_progress(1024, 4096)
+        damage = DamageReport("/data/wal/1.seg", "the file is missing", None)
+        return VerificationReport(1, 0, 4096, (damage,), repaired=True, why_not_repaired=None)
 
     async def take_snapshot(self) -> SnapshotInfo:
         await self._checkpoint()

@@ -27,13 +27,26 @@ async def test_the_status_the_version_and_log_entries_are_returned(
     status = (await socket.call("Node.GetStatus"))["status"]
     assert (status["leader"], status["must_not_stop"]) == ("node1", ["node1"])
     assert [member["reachable"] for member in status["members"]] == [True, False]
-    assert await socket.call("Node.GetVersion") == {"version": __version__, "node": "node1"}
+    ids = {"cluster_id": "c1", "node_id": "1d"}
+    assert await socket.call("Node.GetVersion") == {"version": __version__, "node": "node1", **ids}
     assert (await socket.call("Node.GetLogInfo"))["info"]["last_index"] == 2
     found = await socket.call("Node.GetLogEntry", index=2)
     assert found["entry"]["what"] == "put a"
     assert found["payload"] == "cGF5bG9hZCD/"
     answer = await refused(socket, "Node.GetLogEntry", index=3)
     assert answer == ("Node.NoSuchEntry", {"index": 3, "first_index": 1, "last_index": 2})
+
+
+async def test_a_verification_reports_its_progress_only_to_a_stream(socket: Socket) -> None:
+    result = await socket.call("Node.VerifyLog")
+    assert result["verification"]["damage"][0]["file"] == "/data/wal/1.seg"
+    progress = []
+
+    async def send(reply):
+        progress.append(checked("io.raftd.Node.VerifyLog", reply))
+
+    assert await socket.call("Node.VerifyLog", Call(Caller(4242), send=send)) == result
+    assert progress == [{"done_bytes": 1024, "total_bytes": 4096}]
 
 
 async def indexes(socket: Socket, **parameters: Any) -> list[int]:
