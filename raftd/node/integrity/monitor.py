@@ -67,7 +67,7 @@ class Integrity:
         self._requests = trio.Lock()
         """Lets only one client verify at a time."""
         self._may_be_more = False
-        """Whether a read has found damage since the last verification began."""
+        """Whether damage was found without checking all files."""
         self._repair_wanted = trio.Event()
         self._next_attempt = trio.Event()
         """Set at the end of the next attempt at a repair that begins."""
@@ -138,13 +138,11 @@ class Integrity:
                 if on_progress is not None:
                     await on_progress(verification.done_bytes, verification.total_bytes)
         except BaseException:
-            for damage in verification.damage:
-                self._found_by_read(damage)
+            if verification.damage:
+                self._want_complete_repair()
             raise
         finally:
             await self._in_thread(verification.close)
-        for damage in verification.damage:
-            self._note(damage)
         for file, damage in known_before.items():
             # `_note` stores a new object, so this is false if the damage was found again.
             if self._damage.get(file) is damage:
@@ -156,7 +154,12 @@ class Integrity:
     async def _step(self, verification: Verification, pause_s: float) -> bool:
         """Run one step. Then leave the disk and the processor to the node for at least as long."""
         began = trio.current_time()
+        noted = len(verification.damage)
         has_more = await self._in_thread(verification.step)
+        for damage in verification.damage[noted:]:
+            self._note(damage)
+        if verification.damage:
+            pause_s = 0.0  # the repair waits for the end of this verification
         if has_more:
             await trio.sleep(max(pause_s, trio.current_time() - began))
         return has_more
@@ -168,9 +171,12 @@ class Integrity:
 
     def _found_by_read(self, damage: Damage) -> None:
         if damage.file not in self._damage:
-            self._may_be_more = True
-            self._repair_wanted.set()
+            self._want_complete_repair()
         self._note(damage)
+
+    def _want_complete_repair(self) -> None:
+        self._may_be_more = True
+        self._repair_wanted.set()
 
     def _note(self, damage: Damage) -> None:
         if damage.file not in self._damage:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from raftd.errors import CallFailed, OutcomeUnknown
+from raftd.errors import CallFailed, NoSpace, OutcomeUnknown
 from raftd.state_machine.kv import outcome
 from raftd.state_machine.kv.commands import (
     Changed,
@@ -94,8 +94,10 @@ class Client:
             pass
         except OutcomeUnknown as error:
             self._check_reason(operation, error, is_late=clock.local(self._world.now) >= late)
-        except CallFailed:
+        except CallFailed as error:
             seen = "failed", None, None
+            if isinstance(error, NoSpace):
+                self._world.count("put refused for lack of space")
         finally:  # also if the end of the run comes first
             self._note(operation, *seen)
 

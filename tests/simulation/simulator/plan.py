@@ -127,6 +127,8 @@ class Plan(msgspec.Struct, frozen=True):
     """Whether a node that is called safe to stop is stopped at the end: see spares.py."""
     corruption: bool = False
     """Whether bits flip in the files of running nodes at the end: see corruption.py."""
+    short_of_space: bool = False
+    """Whether leaders refuse puts now and then during the faults: see space.py."""
     verification_interval: float = monitor.INTERVAL_S
 
     def address(self, name: str, port: int = 1) -> str:
@@ -334,7 +336,7 @@ def plan(seed: int) -> Plan:
         return _with_lock(chosen)
     if Random(f"watch {seed}").randrange(3) == 1:
         return msgspec.structs.replace(chosen, clients=2, watchers=3)
-    return chosen
+    return msgspec.structs.replace(chosen, short_of_space=seed % 5 == 3)
 
 
 def _with_lasting_faults(plan: Plan) -> Plan:

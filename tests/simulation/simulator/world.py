@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 import trio
 
+from raftd.node import node
 from raftd.state_machine import features
 from tests.simulation.checks.checker import Checker
 from tests.simulation.checks.outcomes import Outcomes
@@ -34,6 +35,7 @@ from tests.simulation.simulator.patches import Patches
 from tests.simulation.simulator.plan import Plan
 from tests.simulation.simulator.process import Process, own_name
 from tests.simulation.simulator.settling import settle
+from tests.simulation.simulator.space import FickleGauge
 from tests.simulation.simulator.state_trace import StateTrace
 from tests.simulation.simulator.trace import Trace
 from tests.simulation.simulator.violation import Violation
@@ -148,6 +150,8 @@ class World:
         with self._telling(), Patches() as patches:
             for module, name, value in self.plan.constants:
                 patches.set(module, name, value)
+            if self.plan.short_of_space:
+                patches.set(node, "Gauge", partial(FickleGauge, self))
             plan = self.plan
             more = 500 if plan.lasting or plan.degraded or plan.spares or plan.corruption else 60
             end = self.plan.duration + 2 * self.plan.liveness + more
