@@ -138,6 +138,7 @@ LOADS = {
         Socket("Node.ReadLog", given(count=10_000), 8),
         Socket("Node.ReadLog", given(follow=True), 800, stream=True),
         Socket("Node.GetLogEntry", given(index=1), 100),
+        Socket("Node.VerifyLog", given(), 10),
         writer(100),
     ],
     "snapshots": [

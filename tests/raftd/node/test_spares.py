@@ -77,12 +77,12 @@ async def test_a_new_leader_knows_the_lag_immediately(tmp_path, restarts):
 
 
 async def test_a_voter_that_needs_a_snapshot_is_no_spare_even_for_five_seconds(tmp_path):
-    async with without_n3(tmp_path) as cluster:
+    async with without_n3(tmp_path, snapshot_log_bytes=8192) as cluster:
         leader = await cluster.leader()
         await cluster.start("n3")
         await caught_up(cluster, leader, "n3")
         lose_entries(cluster["n3"])
-        await grow(leader, 300)
+        await grow(leader, 200)  # more than the leader keeps for a responsive follower
         assert leader.node.report().due_index <= cluster["n3"].node.report().last_index
         assert await verdict(leader) == (0, {"n1", "n2"})
 
