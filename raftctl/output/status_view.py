@@ -84,7 +84,9 @@ def role(member: Member) -> Cell:
 
 def _head(status: Status, width: int, paint: Paint, now_ms: int) -> list[str]:
     quorum = f"a quorum is {status['quorum']} of {status['voters']} voters"
-    if status["writable"]:
+    if status["writable"] and _subjects(status, "store-full"):
+        writable = Cell("yes, but puts are refused because the store is full", "bad")
+    elif status["writable"]:
         writable = Cell("yes", "good")
     else:
         writable = Cell(f"NO: {status.get('reason') or 'the node reports no reason'}", "bad")
@@ -123,13 +125,17 @@ def _safe_to_stop(status: Status) -> Cell:
         return Cell("any one node")
     others = [member["name"] for member in status["members"] if member["name"] not in needed]
     free = f"only {' or '.join(others)}" if others else "no node"
-    lost = [each["subject"] for each in findings.of(status) if each["code"] == "data-deleted"]
-    why = (
-        f"data files were deleted on {', '.join(lost)}"
-        if lost
-        else f"a quorum needs {', '.join(needed)}"
-    )
+    if lost := _subjects(status, "data-deleted"):
+        why = f"data files were deleted on {', '.join(lost)}"
+    elif status["failures_tolerated"] and set(needed) <= set(_subjects(status, "next-start-fails")):
+        why = f"{', '.join(needed)} would not start again"
+    else:
+        why = f"a quorum needs {', '.join(needed)}"
     return Cell(f"{free}: {why}", "strong")
+
+
+def _subjects(status: Status, code: str) -> list[str]:
+    return [finding["subject"] for finding in findings.of(status) if finding["code"] == code]
 
 
 def _cautions(status: Status) -> list[tuple[str, Cell]]:

@@ -22,7 +22,8 @@ from raftd.storage.backup import Backup, InvalidBackup
 def target(name: str) -> Path | None:
     """Return the path for a new backup, or None for standard output. Raises Failure."""
     if name not in {"-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"}:
-        if (path := Path(name)).exists():
+        path = Path(name)
+        if os.path.exists(path):  # noqa: PTH110 - the write reports an inaccessible directory
             raise Failure(f"{path} already exists; choose another name, or - for standard output")
         return path
     if sys.stdout is None or sys.stdout.isatty():

@@ -209,7 +209,8 @@ def why_unsafe_to_stop(status: Status, node: str | None = None) -> str | None:
     if node not in status["must_not_stop"]:
         return None
     for each in findings.of(status):
-        if each["code"] == "data-deleted":
+        would_not_start = each["code"] == "next-start-fails" and each["subject"] == node
+        if each["code"] == "data-deleted" or (would_not_start and status["failures_tolerated"]):
             return findings.message(each)
     voters = [member for member in status["members"] if member["voter"]]
     silent = [voter["name"] for voter in voters if not voter["reachable"]]

@@ -106,6 +106,8 @@ class NodeReport(msgspec.Struct, frozen=True):
     voters: tuple[str, ...] = ()
     outgoing_voters: tuple[str, ...] = ()
     """The two halves of this node's latest configuration."""
+    data_corrupt: bool = False
+    """Whether the node knows of corruption in its log or snapshot (raftd.node.integrity)."""
 
     @property
     def saved_commit_index(self) -> int:

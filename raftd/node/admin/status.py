@@ -149,6 +149,7 @@ class Status:
             last_save_ms=int(self._health.last_save_s * 1000),
             grace_ms=int(self._voter.grace_left * 1000),
             data_lost=self._health.data_lost,
+            data_corrupt=bool(self._health.damage),
             restore_wait_ms=self._leases.restore_wait_ms(),
             handovers=True,
             due_index=self._lag.commits.due_index(now),
@@ -247,8 +248,10 @@ class Status:
             members.append(msgspec.structs.replace(member, why_not_spare=excluded.get(name)))
         reason = self._why_not(leader, own, members)
         writable = reason is None
-        # A node whose data files were deleted still works, but would not survive a restart.
-        must_not_stop = {name for name, report in reports.items() if report.data_lost}
+        # A node whose data files are deleted or corrupt works, but would not survive a restart.
+        must_not_stop = {
+            name for name, report in reports.items() if report.data_lost or report.data_corrupt
+        }
         if spares is not None:
             must_not_stop |= spares.needed()
         failures_tolerated = 0

@@ -1,11 +1,13 @@
-"""`raftctl log verify`: its output and its exit status."""
+"""`raftctl log verify`: its output and its exit status, and related lines of `raftctl status`."""
 
 from __future__ import annotations
 
 import json
 
+import msgspec
 import pytest
 
+from raftd import findings
 from tests.support import canned
 from tests.support.fake_daemon import Stream
 
@@ -56,3 +58,19 @@ def test_an_older_node_cannot_verify(fake_node, raftctl) -> None:
     outcome = raftctl("log", "verify")
     assert outcome.code == 1
     assert "older than" in outcome.err
+
+
+@pytest.mark.parametrize(
+    ("code", "changes", "words"),
+    [
+        ("next-start-fails", {"must_not_stop": ["node2"]}, "node2 would not start again"),
+        ("store-full", {}, "yes, but puts are refused"),
+    ],
+)
+def test_the_status_agrees_with_findings_about_the_data(
+    fake_node, raftctl, code, changes, words
+) -> None:
+    finding = msgspec.to_builtins(findings.finding(code, "node2", "the cause", "the command"))
+    status = canned.healthy() | changes | {"findings": [finding]}
+    fake_node.answers["GetStatus"] = {"status": status}
+    assert words in raftctl("status").text

@@ -50,6 +50,7 @@ async def cause(host: Host) -> str:
         if (finding.code, finding.subject) == ("next-start-fails", host.name):
             assert finding.blocks_reboot
             assert finding.never_muted
+            assert host.name in status.must_not_stop
             return finding.cause
     return ""
 
