@@ -71,7 +71,7 @@ _REASON = {"reason": "because"}
             "io.raftd.KV.Trimmed",
             {"first": 9},
             5,
-            "the history before revision 9 has been trimmed (limits.history_bytes)",
+            "the history before revision 9 has been trimmed (history limits or low disk space)",
         ),
         ("leader transfer x", "io.raftd.Node.NoQuorum", _REASON, 4, "no quorum: because"),
         ("leader transfer x", "io.raftd.Node.Refused", _REASON, 6, "refused: because"),

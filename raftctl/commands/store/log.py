@@ -233,6 +233,9 @@ def _pages(
     held = _held(session)
     if first is not None:
         _require_in_log(held, first, held["last_index"])
+    elif held["first_index"] > held["last_index"]:
+        click.echo(f"raftctl: this node's log {log_view.held(held)}", err=True)
+        return
     else:
         lines = _DEFAULT_COUNT if lines is None else lines
         first = _start(session, held, lines, hidden)

@@ -157,7 +157,8 @@ _MESSAGES: dict[str, _Entry] = {
     ),
     f"{_KV}.Trimmed": (
         lambda p: (
-            f"the history before revision {p['first']} has been trimmed (limits.history_bytes)"
+            f"the history before revision {p['first']} has been trimmed"
+            " (history limits or low disk space)"
         ),
         ExitCode.NOT_FOUND,
     ),

@@ -217,8 +217,9 @@ def _check_node(session: Session, node: str, unit: str) -> None:
         if member["name"] == node and member["reachable"] and member.get("problem"):
             message = (
                 f"the agent of {unit} cannot see this request until {node} has recovered:"
-                f" {member['problem']}. Run `raftctl doctor` for advice. If `raftctl units` lists a"
-                f" standby, you can also run `systemctl restart {quote(agent_of(unit))}` on {node},"
-                f" which interrupts {unit} and makes it fail over"
+                f" {member['problem']}. The request stays in force, and will then move {unit}."
+                " Run `raftctl doctor` for advice. If `raftctl units` lists a standby, you can also"
+                f" run `systemctl restart {quote(agent_of(unit))}` on {node}, which interrupts"
+                f" {unit} and makes it fail over"
             )
             raise Failure(message, ExitCode.OUTCOME_UNKNOWN)

@@ -64,18 +64,39 @@ class History:
     async def take(self) -> SnapshotInfo:
         """Take a snapshot and return the newest. Raises Refused if there is none.
 
-        If the data directory is gone, only describe the copy that `state` provides."""
+        If the data directory is gone or the snapshot is corrupt, only describe the copy that
+        `state` provides."""
+        before = self._disk.snapshot
         try:
             await self._snapshots.take()
         except SnapshotFailed as error:
             self._notice_deletion(error)
             if not self._must_rescue:
                 raise Refused(f"cannot take a snapshot: {error}") from error
-            async with self.state(None) as saved:
-                return saved.info
+            return await self._describe_copy()
         if not self.snapshots():
             raise Refused("no entry has been applied yet")
+        if self._disk.snapshot is before and await self._in_thread(self._is_snapshot_corrupt):
+            return await self._describe_copy()
         return self.snapshots()[0]
+
+    async def _describe_copy(self) -> SnapshotInfo:
+        reader = await self._rescued()
+        await self._close(reader)
+        return self._info(reader.metadata)
+
+    def _is_snapshot_corrupt(self) -> bool:
+        """Read the whole snapshot, which reports any damage. Runs in a worker thread."""
+        try:
+            reader = self._disk.open_snapshot()
+            if reader is not None:
+                with closing(reader):
+                    reader.verify()
+        except DirectoryDamaged:
+            return True
+        except (OSError, StorageError):
+            return False  # `state` handles a file that cannot be opened
+        return False
 
     def snapshots(self) -> list[SnapshotInfo]:
         """Return the snapshots, the newest first."""

@@ -97,7 +97,8 @@ class LogView:
         except DirectoryDamaged as error:
             raise Refused(
                 f"this node's log is corrupt ({Damage.of(error)}). Read the entry on another node."
-                " `raftctl log verify` reports whether this node has repaired its log"
+                " `raftctl events` lists this node's repair, and `raftctl doctor` reports if the"
+                " repair fails"
             ) from error
         except StorageFailed as error:
             raise Refused(f"{error}; run `raftctl doctor`") from error

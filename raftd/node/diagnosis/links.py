@@ -29,7 +29,7 @@ class Remedy(NamedTuple):
     on: str | None
 
 
-def remedy(source: str, member: MemberStatus, trouble: str) -> Remedy | None:
+def remedy(source: str, member: MemberStatus, trouble: str, leader: str | None) -> Remedy | None:
     """Return the fix for the `trouble` that `source` has calling `member`, or None if unknown."""
     if not trouble or (place := _on_network(member)) is None:
         return None
@@ -39,17 +39,21 @@ def remedy(source: str, member: MemberStatus, trouble: str) -> Remedy | None:
     if ip := troubles.origin_in(trouble):
         moved = quote(str(msgspec.structs.replace(place, host=ip)))
         command = f"raftctl members set-address {member.name} {moved}"
-        return Remedy(f"if {member.name} has moved there, update its address", command, source)
+        # A node that cannot call the leader cannot change the membership.
+        on = member.name if member.name == leader else source
+        return Remedy(f"if {member.name} has moved there, update its address", command, on)
     if troubles.loses_large(trouble):
         return Remedy("compare the MTUs along the path", f"ping -c 3 -s 8000 {host}", source)
     return None
 
 
-def link_down(source: str, member: MemberStatus, trouble: str, although: str) -> Finding:
+def link_down(
+    source: str, member: MemberStatus, trouble: str, although: str, leader: str | None
+) -> Finding:
     """Return the finding that `source` cannot reach `member`. `although` is the evidence that the
     member is running. `trouble` is empty if `source` only knows that it gets no response."""
     why = trouble.removeprefix(f"{member.address}: ") or "requests get no response"
-    if (known := remedy(source, member, trouble)) is not None:
+    if (known := remedy(source, member, trouble, leader)) is not None:
         cause = f"{source} cannot reach {member.name} at {member.address}: {why}; {known.advice}"
         return finding("link-down", member.name, cause, known.command, known.on)
     cause = f"{source} cannot reach {member.name} at {member.address}, although {although}: {why}"

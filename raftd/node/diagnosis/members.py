@@ -64,7 +64,8 @@ def _down(facts: ClusterFacts, member: MemberStatus) -> Finding:
     if heard_ms := facts.heard_ms(name):
         cause += f" (last contact {duration(min(heard_ms.values()))} ago)"
     why = member.problem or "cause unknown; its host may be off, frozen or partitioned"
-    if is_unresolved(why) and (remedy := links.remedy(facts.status.node, member, why)):
+    leader = facts.status.leader
+    if is_unresolved(why) and (remedy := links.remedy(facts.status.node, member, why, leader)):
         cause += f": {why}; {remedy.advice}"
         return finding("member-down", name, cause, remedy.command, remedy.on)
     return finding("member-down", name, f"{cause}: {why}", "raftctl doctor", name)
@@ -89,4 +90,5 @@ def _reaches(sender: str, witness: str, partition: str) -> str:
 
 
 def _link_down(facts: ClusterFacts, source: str, member: MemberStatus, although: str) -> Finding:
-    return links.link_down(source, member, facts.trouble(source, member.name), although)
+    trouble = facts.trouble(source, member.name)
+    return links.link_down(source, member, trouble, although, facts.status.leader)

@@ -56,7 +56,7 @@ def _isolated(facts: ClusterFacts, reason: str) -> Finding:
     asked = facts.status.node
     for member in facts.status.members:
         trouble = facts.trouble(asked, member.name)
-        remedy = links.remedy(asked, member, trouble)
+        remedy = links.remedy(asked, member, trouble, facts.status.leader)
         if remedy is not None:
             cause = f"{reason}. {member.name} at {trouble}; {remedy.advice}"
             return finding("no-quorum", CLUSTER, cause, remedy.command, remedy.on)

@@ -68,6 +68,7 @@ class Fallback:
             if has_failed and await self._has_moved(route, configured):
                 await self._try_file(route)
                 return
+            route.both_fail = has_failed
             await trio.sleep(self._timeout)
 
     async def _try_file(self, route: Route) -> None:

@@ -136,7 +136,13 @@ class Peers:
                 f"has not joined: run `raftd join` on that host; `raftctl members token {name}`"
                 " prints a new token"
             )
-        return self._network.trouble_with(name)
+        trouble = self._network.trouble_with(name)
+        route = self.routes.get(name)
+        if trouble and route is not None and route.both_fail:
+            # This comes first, because nodes parse the end of the text (raftd.transport.troubles).
+            own = self._state.name
+            return f"{route.configured} (from the file of {own}) also fails; {trouble}"
+        return trouble
 
     def refuse_revoked(self, revoked: str) -> None:
         """Use the cluster's list of revoked certificates, unless it is empty."""

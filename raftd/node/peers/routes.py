@@ -27,6 +27,8 @@ class Route:
     uses_file: bool
     is_confirmed: bool = False
     """Whether the member responded to the latest check at the address in the file."""
+    both_fail: bool = False
+    """Whether the stored address is in use and fails, and the one in the file has failed too."""
 
     @property
     def address(self) -> str:
@@ -72,6 +74,7 @@ class Routes:
         """Use the other address of a current route."""
         route.uses_file = to_file
         route.is_confirmed = False
+        route.both_fail = False
         self._network.set_peer(route.name, route.address)
 
     def remove(self, name: str) -> None:

@@ -42,6 +42,8 @@ class Gauge:
         self.has_meter = meter is not None
         self.room: Room | None = None
         """The result of the last measurement, or None if the room is unknown."""
+        self.usage: Usage | None = None
+        """The figures from which `room` was computed."""
         self._measured = trio.Event()
         self._measured.set()
         self._used_when_short: int | None = None
@@ -65,9 +67,10 @@ class Gauge:
         except OSError:
             usage = None
         if usage is None or not usage.file_system.total_bytes:
-            self.room = None
+            self.room = self.usage = None
             self._core.disk.supply.conserves = False
         else:
+            self.usage = usage
             self.room = self._room_in(usage)
             self._conserve(usage)
         self._measured.set()

@@ -45,6 +45,19 @@ class Usage(msgspec.Struct, frozen=True):
     """The size of snapshots that are being written. They are already using the reserve."""
 
     @property
+    def own_bytes(self) -> int:
+        """The size of this node's data files."""
+        state = self.state
+        state_bytes = state.used_bytes + state.free_bytes + state.wal_bytes - state.unwritten_bytes
+        return state_bytes + self.log_bytes + self.snapshot_bytes + self.unfinished_bytes
+
+    @property
+    def other_bytes(self) -> int:
+        """The part of the file system that is neither free nor used by this node."""
+        unavailable = self.file_system.total_bytes - self.file_system.free_bytes
+        return max(0, unavailable - self.own_bytes)
+
+    @property
     def margin_bytes(self) -> int:
         """The part of the reserve for SQLite's write-ahead log and for writes of leased keys."""
         return min(self.file_system.total_bytes // 8, _MAX_MARGIN_BYTES)

@@ -15,6 +15,8 @@ from raftd.node.core import Core
 from raftd.node.diagnosis.host import show_space
 from raftd.node.space.gauge import TIMEOUT_S, Gauge
 from raftd.node.space.guard import SpaceGuard
+from raftd.node.space.reserve import Usage
+from raftd.quantities import size
 from raftd.state_machine.kv.growth import growing_prefix
 from raftd.state_machine.state_machine import StateLost
 
@@ -22,6 +24,15 @@ _SEARCH_INTERVAL_S = 5.0
 _TIGHT = (
     "the disk has little space beyond the reserve for deleting keys; without a majority that has"
     " more, the cluster trims its history early and then refuses puts"
+)
+
+_REFUSED = (
+    "clients' puts are refused, because no majority of the voters has disk space beyond the reserve"
+    " for deleting keys"
+)
+_ADVICE = (
+    "Free disk space or, if a client writes too much, stop that client and delete its keys with"
+    " `raftctl kv delete --prefix PREFIX`. Puts then resume automatically"
 )
 
 
@@ -55,25 +66,32 @@ class SpaceWarnings:
             return ""
 
     def facts(self) -> Iterator[Fact]:
-        room = self._gauge.room
+        usage = self._gauge.usage
         if self._guard.is_refusing:
-            yield self._store_full()
-        elif room is not None and room.is_tight:
-            yield Fact("disk-low", _TIGHT, show_space(self._core.disk.path))
+            yield self._store_full(usage)
+        elif usage is not None and usage.is_tight:
+            cause = f"{_TIGHT}. {self._figures(usage)}"
+            yield Fact("disk-low", cause, show_space(self._core.disk.path))
 
-    def _store_full(self) -> Fact:
-        cause = (
-            "clients' puts are refused, because no majority of the voters has disk space beyond the"
-            " reserve for deleting keys. "
+    def _figures(self, usage: Usage) -> str:
+        free_bytes = usage.file_system.free_bytes
+        reserve_bytes = free_bytes - usage.beyond_reserve_bytes
+        return (
+            f"On {self._core.state.name}, {size(free_bytes)} are free, and the reserve needs"
+            f" {size(reserve_bytes)}. The node's data takes {size(usage.own_bytes)}, and other"
+            f" files take {size(usage.other_bytes)}"
         )
+
+    def _store_full(self, usage: Usage | None) -> Fact:
+        sentences = [_REFUSED]
         command = "raftctl kv range --keys-only --limit 100"
+        if usage is not None:
+            sentences.append(self._figures(usage))
         if self._prefix:
             prefix = shlex.quote(self._prefix)
-            cause += f"Most of the newest data is under {prefix}. "
+            sentences.append(f"Most of the newest keys' data is under {prefix}")
             command += f" -- {prefix}" if self._prefix.startswith("-") else f" {prefix}"
-        cause += (
-            "Stop the client that writes too much, and delete the keys that you do not need with"
-            " `raftctl kv delete --prefix PREFIX`, or free disk space. Puts then resume"
-            " automatically"
-        )
-        return Fact("store-full", cause, command, subject=CLUSTER)
+        elif usage is not None and usage.other_bytes > usage.own_bytes:
+            command = show_space(self._core.disk.path)
+        sentences.append(_ADVICE)
+        return Fact("store-full", ". ".join(sentences), command, subject=CLUSTER)

@@ -14,6 +14,8 @@ from raftd.state_machine.kv.intervals import HIDDEN
 _EVENTS = 5000
 _PREFIX_BYTES = 80
 _MOST = 2 / 3
+_MIN_BYTES = 100_000
+"""Less data than this has not filled the disk. _EVENTS keys have more, however small they are."""
 _NEWEST = f"""
 SELECT substr(newest.key, 1, {_PREFIX_BYTES}), {EVENT_BYTES} + length(newest.key) + newest.size
 FROM (SELECT id, key, length(value) AS size FROM events ORDER BY id DESC LIMIT {_EVENTS}) AS newest
@@ -30,6 +32,8 @@ def growing_prefix(connection: sqlite3.Connection) -> str:
     ]
     newest.sort()
     total = sum(size for _, size in newest)
+    if total < _MIN_BYTES:
+        return ""
     prefix = b""
     while True:
         sizes: Counter[bytes] = Counter()

@@ -178,7 +178,10 @@ def test_revert_to_the_present_changes_nothing(daemon: FakeDaemon, raftctl: Raft
             {"items": [canned.item(b"k2", b"v")], "more": True, "revision": 8},
             "the key did not exist after revision 8",
         ),
-        (TRIMMED, "the history before revision 5 has been trimmed (limits.history_bytes)"),
+        (
+            TRIMMED,
+            "the history before revision 5 has been trimmed (history limits or low disk space)",
+        ),
     ],
 )
 def test_revert_to_an_unavailable_value_exits_with_status_5(

@@ -144,10 +144,11 @@ def test_a_log_that_shrinks_meanwhile_is_no_endless_loop(
     assert _indexes(raftctl, "--from", "2") == []
 
 
-def test_tail_of_an_empty_log_prints_nothing(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+def test_tail_says_that_the_log_is_empty(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     daemon.answers["GetLogInfo"] = {"info": canned.log_info(first_index=7)}
     result = raftctl("log", "tail")
-    assert (result.code, result.text, result.err) == (0, "", "")
+    assert (result.code, result.text) == (0, "")
+    assert result.err == "raftctl: this node's log is empty\n"
 
 
 def test_control_characters_in_entries_never_reach_the_terminal(

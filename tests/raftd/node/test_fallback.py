@@ -5,10 +5,13 @@ import random
 import pytest
 import trio
 
+from raftd.node.admin.reports import MemberStatus
+from raftd.node.diagnosis import links
 from raftd.node.peers.clones import IsClone
 from raftd.node.peers.fallback import PATIENCE
 from raftd.node.peers.routes import Routes
 from raftd.raft.changes import SetAddress
+from raftd.transport import troubles
 from tests.raftd.node.cluster import Network, Port, Weather, until
 from tests.raftd.node.membership import change
 from tests.raftd.node.moving import (
@@ -278,3 +281,21 @@ async def test_an_encrypted_address_has_no_unencrypted_fallback(nursery, configu
     routes.configured = {"n2": configured}
     routes.store("n2", "tls+tcp://old:1", prefers_file=False)
     assert routes.get("n2").configured == expected
+
+
+@pytest.mark.long
+async def test_the_status_shows_an_address_from_the_file_that_also_fails(tmp_path, monkeypatch):
+    monkeypatch.setattr(Port, "trouble_with", lambda *_: "no route to host")
+    async with on_old_network(tmp_path) as cluster:
+        await move(cluster, NEW | {"n2": "tcp://typo.test:1"}, started=["n1"])
+        await trio.sleep(4 * PATIENCE)
+        status = await cluster["n1"].node.status(timeout=1.0)
+        causes = " ".join(finding.cause for finding in status.findings)
+        assert "tcp://typo.test:1 (from the file of n1) also fails" in causes
+
+
+@pytest.mark.parametrize(("leader", "host"), [("n1", "n1"), ("n3", "n2")])
+def test_an_address_is_changed_on_a_host_that_can_call_the_leader(leader, host):
+    member = MemberStatus("n1", OLD["n1"], voter=True, role="unknown", reachable=False)
+    trouble = troubles.with_origin("no route to host", "192.0.2.21")
+    assert links.remedy("n2", member, trouble, leader).on == host

@@ -257,3 +257,18 @@ async def test_a_backup_works_while_a_corrupt_snapshot_cannot_be_replaced(
         assert "needs a write" in (await verify(leader)).why_not_repaired
         async with leader.node.state(None) as state:
             assert b"a value to damage" in await state.read(0, state.info.size)
+
+
+async def test_a_backup_notices_a_corrupt_snapshot_before_sending_it(
+    autojump_clock, tmp_path
+) -> None:
+    async with small(tmp_path, 1) as cluster:
+        host = await cluster.leader()
+        await host.put("key", "a value to damage")
+        await host.node.take_snapshot()
+        file = host.disk.snapshot_file
+        flip(file, file.read_bytes().index(b"a value to damage"))
+        await host.node.take_snapshot()
+        async with host.node.state(None) as state:
+            assert b"a value to damage" in await state.read(0, state.info.size)
+        await until(lambda: repairs(host))

@@ -65,7 +65,8 @@ def test_both_halves_of_a_joint_configuration_need_a_majority_with_room():
     ("sizes", "prefix"),
     [
         ({}, ""),
-        ({b"a/1": 1000, b"b/1": 1000}, ""),
+        ({b"app/1": 10, b"app/2": 10}, ""),
+        ({b"a/1": 5000, b"b/1": 5000}, ""),
         ({b"app/config": 10, b"app/junk/11": 5000, b"app/junk/12": 5000}, "app/junk/"),
         ({b"/events/1": 5000, b"/events/2": 5000, b"/pods/1": 10}, "/events/"),
         ({b"junk1": 5000, b"junk2": 5000, b"raftd/large": 90_000}, "junk"),
@@ -80,5 +81,5 @@ def test_the_growing_prefix_has_most_of_the_newest_bytes(sizes, prefix):
         for event, (key, size) in enumerate(sizes.items()):
             connection.execute("INSERT INTO items VALUES (?, ?, 1, 1, 0)", (key, event))
             insert = "INSERT INTO events VALUES (?, ?, ?, 0, 1, 1, 0, 0, '', 0)"
-            connection.execute(insert, (event, key, bytes(size)))
+            connection.execute(insert, (event, key, bytes(20 * size)))
         assert growing_prefix(connection) == prefix
