@@ -77,15 +77,27 @@ class Snapshots:
         """Take snapshots as the log grows. The first one is taken early by this node's `phase`, so
         that the members do not take theirs at the same time."""
         while True:
-            await self._core.progressed.park()
+            if not self._has_grown_by(1):  # otherwise a snapshot is being postponed
+                await self._core.progressed.park()
             await trio.sleep(POLL_INTERVAL)
             if self._is_due():
-                try:
-                    await self.take()
-                except SnapshotFailed as error:
-                    log.warning("cannot take a snapshot: %s", error)
-                    await trio.sleep(RETRY_INTERVAL)
+                await self._shorten_log()
                 self._kept_bytes = self._disk.used_bytes
+
+    async def _shorten_log(self) -> None:
+        before = self._disk.snapshot.last_included_index
+        try:
+            await self.take()
+        except SnapshotFailed as error:
+            log.warning("cannot take a snapshot: %s", error)
+            await trio.sleep(RETRY_INTERVAL)
+            return
+        if self._disk.snapshot.last_included_index > before:
+            return
+        # The snapshot is current, but the log may have been kept for a follower when it was taken.
+        index = self._compact_index(before)
+        if index >= self._state.log.first_index:
+            await self.compact(index)
 
     def _is_due(self) -> bool:
         if self._must_compact():
@@ -116,6 +128,8 @@ class Snapshots:
         recently = trio.current_time() - self._state.settings.election_timeout[1]
         indexes = []
         for progress in self._state.progress.values():
+            if not progress.acknowledged_id:
+                continue  # it has never responded to this leader
             if not progress.answers and progress.last_contact < recently:
                 continue
             if progress.mode is Mode.SNAPSHOT:

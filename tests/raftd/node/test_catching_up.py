@@ -26,7 +26,6 @@ async def test_a_slow_follower_needs_only_one_snapshot(
 ) -> None:
     async with small(tmp_path, started=("n1", "n2"), weather=SlowLinkToN3()) as cluster:
         leader = await cluster.leader()
-        await trio.sleep(5)  # until the leader has given up on n3
         await grow(leader, 40)
         await leader.node.take_snapshot()
         await cluster.start("n3")
@@ -40,7 +39,6 @@ async def test_a_slow_follower_needs_only_one_snapshot(
             await leader.node.take_snapshot()
         await caught_up(cluster, leader, "n3")
         assert follower.node.applier.restores == 1
-        await leader.put("after", "the catch-up")
         await until(lambda: leader.disk.used_bytes < 2 * LOG_BYTES)
 
 

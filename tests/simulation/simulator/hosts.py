@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Iterator
 from contextlib import ExitStack
 from functools import partial
@@ -77,6 +78,7 @@ class Hosts:
             files=host.files,
         )
         assert isinstance(disk, WatchedDisk)
+        _check_snapshot(host, disk)
         host.keys = SimulatedKeyStore(host)
         if world.plan.tls:
             host.keys.load()
@@ -186,6 +188,14 @@ class Hosts:
             host.name in (each.met if each.process is None else each.process.disk.known_peers)
             for each in others
         )
+
+
+def _check_snapshot(host: Host, disk: WatchedDisk) -> None:
+    if disk.snapshot_file is None:
+        return
+    content = host.files.seen[disk.snapshot_file].content
+    if hashlib.sha256(content).hexdigest() != disk.snapshot.checksum:
+        raise Violation("durable state", f"{host.name} starts with a corrupt snapshot")
 
 
 def _causes(error: BaseException | None) -> Iterator[BaseException]:
