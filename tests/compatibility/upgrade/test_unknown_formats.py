@@ -5,6 +5,7 @@ import sqlite3
 from contextlib import closing
 
 import pytest
+import trio
 from click.testing import CliRunner
 
 from raftd.cli import cli
@@ -100,6 +101,7 @@ async def test_a_follower_fails_instead_of_installing_a_newer_snapshot(autojump_
     async with running(tmp_path, raft=SMALL, segment_bytes=8192) as cluster:
         leader, (late, _) = await cluster.leader(), await cluster.followers()
         await cluster.crash(late.name)
+        await trio.sleep(5)  # until the leader no longer keeps its log for that follower
         await grow(leader, 100)
         leader.store._writer.execute("PRAGMA user_version = 77")
         await leader.node.take_snapshot()
