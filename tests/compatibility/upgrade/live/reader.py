@@ -30,7 +30,7 @@ def read_nested(message):
                 commands.decode_command(decode_command(each).body)
         case "ReportResponse" if message.events:
             msgspec.msgpack.decode(message.events, type=tuple[Event, ...])
-        case "ReportResponse":
+        case "ReportResponse" if message.report:  # only newer nodes ask for anything else
             msgspec.msgpack.decode(message.report, type=NodeReport)
         case "MembersResponse":
             msgspec.msgpack.decode(message.report, type=ChangeReport)
