@@ -34,7 +34,10 @@ def traced(seed: int) -> list[bytes]:
     full = plan(seed)
     rates = {fault: rate for fault, rate in full.rates.items() if fault in FAULTS}
     trace = StateTrace()
-    short = msgspec.structs.replace(full, rates=rates, duration=4.0, snapshot_log_bytes=1 << 30)
+    # The specification never compacts its log, so nothing may take a snapshot.
+    short = msgspec.structs.replace(
+        full, rates=rates, duration=4.0, snapshot_log_bytes=1 << 30, corruption=False
+    )
     result = World(short, state_trace=trace).run()
     assert not result.property, result.text
     return list(takewhile(is_specified, until_a_leader_loses_entries(trace.lines)))
