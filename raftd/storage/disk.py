@@ -277,7 +277,7 @@ class Disk:
 
     def verification(self) -> Verification:
         """Prepare a check of the log's files and the snapshot. This call accesses no file."""
-        return Verification(self._files, self._wal, self._snapshots, self._writing)
+        return Verification(self._files, self._wal, self._snapshots, self._writing, self._health)
 
     def retire_segments(self, files: Collection[Path]) -> int:
         """Stop appending to the segments at `files`. Returns the index up to which `compact` must

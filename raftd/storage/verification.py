@@ -21,6 +21,7 @@ from pathlib import Path
 
 from raftd.raft.persistent import SnapshotMetadata
 from raftd.storage import document
+from raftd.storage.change import DiskHealth
 from raftd.storage.damage import Damage, raise_if_unreadable
 from raftd.storage.errors import DirectoryDamaged, DirectoryMismatch
 from raftd.storage.files import Files
@@ -40,12 +41,18 @@ class Verification:
     `no_save` is a lock that excludes writes to the log."""
 
     def __init__(
-        self, files: Files, wal: Wal, snapshots: Snapshots, no_save: AbstractContextManager[bool]
+        self,
+        files: Files,
+        wal: Wal,
+        snapshots: Snapshots,
+        no_save: AbstractContextManager[bool],
+        health: DiskHealth,
     ) -> None:
         self._files = files
         self._wal = wal
         self._snapshots = snapshots
         self._no_save = no_save
+        self._health = health
         self._segments = wal.segments_in_use()
         self._snapshot = snapshots.newest
         self._steps = self._check_all()
@@ -130,6 +137,8 @@ class Verification:
         if self._first_nonzero(handle, max(start, segment.used), stop) is None:
             return
         with self._no_save:
+            if self._health.failure is not None:
+                return  # a failed write has left these bytes, and the next start removes them
             start = max(start, self._wal.written_bytes(segment))
             offset = self._first_nonzero(handle, start, stop)
         if offset is not None:

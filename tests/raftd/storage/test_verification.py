@@ -11,7 +11,7 @@ import pytest
 
 from raftd.raft.persistent import HardState
 from raftd.storage import verification
-from raftd.storage.disk import DirectoryDamaged, Disk, DiskFull
+from raftd.storage.disk import DirectoryDamaged, Disk, DiskFull, StorageFailed
 from tests.raftd.storage.node import entries, metadata, open_disk
 from tests.raftd.storage.simulation import SimulatedFiles
 
@@ -186,6 +186,18 @@ def test_a_write_that_ran_out_of_space_causes_no_false_alarm(monkeypatch) -> Non
     with pytest.raises(DiskFull):
         disk.save(None, entries(20, 20, 2, 10))
     assert disk._wal._unfinished == 50
+    assert verify(disk) == []
+
+
+def test_a_write_whose_sync_has_failed_causes_no_false_alarm(monkeypatch) -> None:
+    files, disk = specimen()
+
+    def fail(_handle):
+        raise OSError(errno.EIO, "Input/output error")
+
+    monkeypatch.setattr(files, "fdatasync", fail)
+    with pytest.raises(StorageFailed):
+        disk.save(None, entries(20, 20, 2, 10))
     assert verify(disk) == []
 
 
