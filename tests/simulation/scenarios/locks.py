@@ -209,10 +209,15 @@ class Locks:
         end = self._world.now + plan.longest_lease + 1.0
         if plan.lasting:  # the sessions of majority.py have a longer TTL
             end += max(0.0, plan.least_ttl - plan.lease_ms / 1000) * (1 + plan.clock_error)
-        while any(host.machine and host.machine.leases() for host in self._world.insiders()):
+        while self._has_leases():
             if self._world.now > end:
                 raise Violation("dead leases end", "nobody keeps a lease alive, and it goes on")
             await trio.sleep(POLL)
+
+    def _has_leases(self) -> bool:
+        """Return whether a member still has a lease. A node that cannot start applies nothing."""
+        hosts = [host for host in self._world.insiders() if not host.excluded]
+        return any(host.machine and host.machine.leases() for host in hosts)
 
 
 class LockClient:
