@@ -153,8 +153,8 @@ class Writes:
         return f"{leader}, the leader, did not accept the command in time"
 
     def _screen(self, writes: Batch) -> bool:
-        """Fail and remove the puts for which there is no disk space. Returns whether to go on with
-        the other writes. If the space must first be measured, all return to the queue."""
+        """Fail and remove the puts for which there is no disk space. Returns whether any writes
+        remain to be submitted. If the space must first be measured, all return to the queue."""
         try:
             refused = self._space.screen([write.payload for write in writes.values()])
         except Unmeasured:
