@@ -97,6 +97,13 @@ Voters = tuple[tuple[tuple[Name, Counter], ...], tuple[tuple[Name, Counter], ...
 """The voters and the outgoing voters, each with its name and membership index."""
 
 
+class RelayedRead(msgspec.Struct, frozen=True):
+    """A read index that was requested after the recipient had reported this incarnation."""
+
+    incarnation: Counter
+    index: Counter
+
+
 class SessionsRequest(msgspec.Struct, frozen=True, omit_defaults=True, tag="sessions?"):
     """A request about direct leases (raftd.node.sessions), from feature level 4 on.
 
@@ -115,6 +122,8 @@ class SessionsRequest(msgspec.Struct, frozen=True, omit_defaults=True, tag="sess
     silences_ms: tuple[tuple[Counter, Counter], ...] = ()
     final_ages_ms: tuple[tuple[Counter, int], ...] = ()
     """With "list": lease IDs with their raftd.node.sessions.evidence. raftd 0.4.0 ignores both."""
+    relayed_read: RelayedRead | None = None
+    """With "list": see raftd.node.sessions.read_relay."""
 
 
 class SessionsResponse(msgspec.Struct, frozen=True, omit_defaults=True, tag="sessions!"):
@@ -135,6 +144,9 @@ class SessionsResponse(msgspec.Struct, frozen=True, omit_defaults=True, tag="ses
     """For "ask": the silence that the voter remembers for each id."""
     final_ages_ms: tuple[int | None, ...] = ()
     """For "refuse": the final age that the voter remembers for each id."""
+    starting_incarnation: Counter | None = None
+    """For "list": the voter's incarnation, while it waits for its first read. Releases before
+    0.7.0 neither send nor read it."""
 
 
 class AgeRequest(msgspec.Struct, frozen=True, tag="age?"):

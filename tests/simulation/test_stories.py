@@ -15,3 +15,10 @@ STORIES = discovery.stories(without=(stories, stories_keys))
 def test_stories(name):
     result = play(STORIES[name]).run()
     assert not result.property, f"{result.property}: {result.text}"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(1, 9))
+def test_a_voter_that_makes_no_calls_renews_leases_after_random_restarts(seed):
+    result = play(STORIES["restarted-voter-makes-no-calls"], seed).run()
+    assert not result.property, f"{result.property}: {result.text}"

@@ -121,6 +121,18 @@ class Reads:
 
     # ---- the read index
 
+    def request_index(self) -> Future[ReadIndexResponse]:
+        """Ask the leader for an index that covers all entries committed before this call. Fails
+        with CallFailed."""
+        return at_known_leader(
+            self._core,
+            self._peers,
+            self._request(),
+            self.tickets.handle,
+            ReadIndexResponse,
+            self._round_timeout,
+        )
+
     def _ask_for_index(self) -> None:
         """Start one round for all reads that have arrived."""
         if not self._queue or not self._may_ask():
@@ -128,14 +140,7 @@ class Reads:
         self._rounds += 1
         self._asked_at = self._scheduler.now
         batch, self._queue = self._queue, []
-        at_known_leader(
-            self._core,
-            self._peers,
-            self._request(),
-            self.tickets.handle,
-            ReadIndexResponse,
-            self._round_timeout,
-        ).when_done(partial(self._has_index, batch))
+        self.request_index().when_done(partial(self._has_index, batch))
         if len(batch) == 1 and self._applier.has_sessions:
             self._scheduler.soon(partial(self._start_early, batch[0]))  # after sending the round
 

@@ -22,4 +22,5 @@ up for that, and evidence.py how a lease expires although a voter keeps restarti
 prepares the holders for a change of voters. tests/simulation/model checks these rules with spin.
 
 A node that only makes outgoing calls keeps its leases too. handovers.py lets it pass a lock on.
+A voter that only receives calls keeps renewing leases. read_relay.py lets it do so after a restart.
 """

@@ -17,10 +17,17 @@ from raftd.wire.client_messages import SessionsResponse, Voters
 class Ballot:
     """The responses to one request. `calls` has the pending calls, each with its own timeout.
 
-    A voter can be called over two connections. Responses are kept by name, so it counts once."""
+    A voter can be called over two connections. Responses are kept by name, so it counts once.
+    `on_failure` receives the name of each voter whose call fails."""
 
-    def __init__(self, calls: list[tuple[str, Future[SessionsResponse]]], lag: Lag) -> None:
+    def __init__(
+        self,
+        calls: list[tuple[str, Future[SessionsResponse]]],
+        lag: Lag,
+        on_failure: Callable[[str], None],
+    ) -> None:
         self._lag = lag
+        self._on_failure = on_failure
         self._waiting = len(calls)
         self._arrived = trio.lowlevel.ParkingLot()
         self._responses: dict[Voters, dict[str, SessionsResponse]] = {}
@@ -37,6 +44,8 @@ class Ballot:
             self._responses.setdefault(response.voters, {})[name] = response
             self.lost |= response.lost
             self._lag.saw_applied(response.applied_index)
+        else:
+            self._on_failure(name)
         self._arrived.unpark_all()
 
     @property

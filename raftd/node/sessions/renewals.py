@@ -16,6 +16,7 @@ from raftd.node.peers.peers import Peers
 from raftd.node.requests.peer_calls import ask, attempt
 from raftd.node.requests.reads import Reads
 from raftd.node.sessions.ballot import Ballot
+from raftd.node.sessions.read_relay import ReadRelay
 from raftd.node.sessions.voter import Voter
 from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Call
@@ -50,6 +51,7 @@ class Renewals:
         self._peers = peers
         self._lag = lag
         self.voter = Voter(core, applier, reads)
+        self._relay = ReadRelay(core, applier, reads, peers)
         self.on_announced: list[Callable[[], Awaitable[None]]] = []
         """Called when the voters may be about to pause. Renews sessions with the grace period."""
         self._unanswered_since = math.inf
@@ -97,7 +99,7 @@ class Renewals:
             calls.append((name, self.handle(request) if name == self._state.name else call()))
             if request.action == "renew" and self._peers.has_spare(name):
                 calls.append((name, call(spare=True)))
-        return Ballot(calls, self._lag)
+        return Ballot(calls, self._lag, self._relay.call_failed)
 
     def handle(self, request: SessionsRequest) -> Future[SessionsResponse]:
         self._lag.saw_applied(request.applied_index)

@@ -3,7 +3,8 @@
 Requests are answered from memory, so that a hanging disk does not delay them. A voter renews
 nothing and reports no ages unless its copy of the leases is recent enough:
 
-* After its start, it waits for one linearizable read. It may have refused a lease before.
+* After its start, it waits for one linearizable read. It may have refused a lease before. If it
+  cannot call the leader, another node relays the read index (read_relay.py).
 * It waits while its log has a change of voters that is newer than the copy. A committed change is
   in the logs of a majority, so the former voters cannot renew anything afterwards.
 
@@ -32,7 +33,7 @@ from raftd.state_machine import features
 from raftd.state_machine.kv import queries
 from raftd.state_machine.kv.queries import Lease, LeasesFound
 from raftd.state_machine.state_hash import context_of
-from raftd.wire.client_messages import SessionsRequest, SessionsResponse, Voters
+from raftd.wire.client_messages import RelayedRead, SessionsRequest, SessionsResponse, Voters
 
 READ_TIMEOUT = 5.0
 REFRESH_INTERVALS = (0.05, 1.0)
@@ -69,6 +70,10 @@ class Voter:
         """Set when this node first knows of a direct lease."""
         self._has_started = False
         """Whether the copy is as new as a linearizable read made after this node's start."""
+        self._first_read_index = math.inf
+        """The lowest index of such a read, or infinity while there has been none."""
+        self._waiting_since = -math.inf
+        """When this voter began to wait for that read."""
         self._pause = trio.CancelScope()
         self.refreshed = trio.lowlevel.ParkingLot()
         self._renewed: dict[int, float] = {}
@@ -89,6 +94,8 @@ class Voter:
         now = trio.current_time()
         ids = request.ids
         self.evidence.record(request, now)
+        if request.relayed_read is not None:
+            self._take_relayed_read(request.relayed_read)
         if request.action == "refuse":
             self.refuse({id_: self._why_lost(id_) or EXPIRED for id_ in ids})
         lost = {id_: why for id_ in ids if (why := self._why_lost(id_)) is not None}
@@ -98,6 +105,8 @@ class Voter:
             self._renew({*ids} - lost.keys(), renewed_at)
         elif request.action != "list":
             response = self._with_ages(response, request, now)
+        elif not self._has_started:
+            response = replace(response, starting_incarnation=self._core.disk.identity.incarnation)
         return Future.done(response)
 
     def _with_ages(
@@ -182,15 +191,29 @@ class Voter:
             nursery.start_soon(self._follow)
 
     async def _start(self) -> None:
-        began = trio.current_time()
+        self._waiting_since = trio.current_time()
         while not self._has_started:
             with suppress(CallFailed):
                 if await self.refresh(stale=False):
-                    self._renew({*self.leases}, trio.current_time() + _GRACE)
-                    self._heard = dict.fromkeys(self.leases, -math.inf)
-                    self._started_at = max(began, trio.current_time() - MAX_GAP)
-                    self._has_started = True
+                    self._take_read_index(self._index)
             await trio.sleep(REFRESH_INTERVALS[0])
+
+    def _take_relayed_read(self, read: RelayedRead) -> None:
+        if read.incarnation == self._core.disk.identity.incarnation:
+            self._take_read_index(read.index)
+
+    def _take_read_index(self, index: int) -> None:
+        self._first_read_index = min(self._first_read_index, index)
+        self._finish_start()
+
+    def _finish_start(self) -> None:
+        """Begin to answer requests, if the copy has just become as new as the first read."""
+        if self._has_started or self._index < self._first_read_index:
+            return
+        self._renew({*self.leases}, trio.current_time() + _GRACE)
+        self._heard = dict.fromkeys(self.leases, -math.inf)
+        self._started_at = max(self._waiting_since, trio.current_time() - MAX_GAP)
+        self._has_started = True
 
     async def _follow(self) -> None:
         least, most = REFRESH_INTERVALS
@@ -223,6 +246,7 @@ class Voter:
         is_trusted = self._core.health.wrong_state is None
         if is_trusted and found.applied_index >= max(self._index, self._state.configurations[0][0]):
             self._learn(found, trio.current_time())
+            self._finish_start()
             self.refreshed.unpark_all()
         return self._index >= found.applied_index
 

@@ -21,6 +21,7 @@ from raftd.node.requests.leases import Leases
 from raftd.node.sessions import expiry, renewals, voter
 from raftd.node.sessions.ballot import Ballot
 from raftd.node.sessions.expiry import Expiry
+from raftd.node.sessions.read_relay import ReadRelay
 from raftd.node.sessions.renewals import Renewals
 from raftd.node.sessions.voter import Voter
 from raftd.state_machine.kv.commands import LeaseExpire
@@ -153,6 +154,27 @@ def voter_without_a_first_read(patches):
     patches.edit(Voter, "_start", "stale=False", "stale=True")
 
 
+@mutation("no read index is relayed", story=holders.restarted_voter_makes_no_calls)
+def no_relayed_read(patches):
+    patches.edit(ReadRelay, "_relay", "read.index is not None", "False")
+
+
+@mutation("a relayed read counts after another restart", story=stories.relayed_read_arrives_late)
+def relayed_read_of_any_incarnation(patches):
+    own = "self._core.disk.identity.incarnation"
+    patches.edit(Voter, "_take_relayed_read", own, "read.incarnation")
+
+
+@mutation("a voter answers before it applies a relayed read", story=stories.relayed_read_is_ahead)
+def relayed_read_is_not_awaited(patches):
+    patches.edit(Voter, "_take_relayed_read", "read.index", "0")
+
+
+@mutation("a node relays its own applied index", story=stories.relayed_read_is_ahead)
+def relay_without_a_read(patches):
+    patches.edit(ReadRelay, "_relay", ", read.index)", ", self._applier.applied_index)")
+
+
 @mutation("a clone answers from the copied state", story=stories.clone_of_a_holder)
 def clone_without_a_first_read(patches):
     voter_without_a_first_read(patches)
@@ -177,7 +199,7 @@ def no_grace_after_a_start(patches):
 def _after_a_start(patches, seconds):
     patches.edit(
         Voter,
-        "_start",
+        "_finish_start",
         "self._renew({*self.leases}, trio.current_time() + _GRACE)",
         f"self._renewed = dict.fromkeys(self.leases, trio.current_time() + {seconds})",
     )

@@ -1,6 +1,7 @@
 """Stories in which a direct session must stay alive, or must not. See scenarios/holders.py."""
 
 from functools import partial
+from random import Random
 
 import trio
 
@@ -109,6 +110,24 @@ async def voter_restarts_while_the_holders_disk_hangs(stage):
 
 
 @story
+async def restarted_voter_makes_no_calls(stage):
+    """The holder depends on that voter, which has restarted once or several times."""
+    random = Random(stage.world.plan.seed)
+    leader, voter, third = await nodes(stage)
+    holder, unreachable = random.sample([leader, third], 2)
+    async with holding(stage, [holder.host], 2.4):
+        repair = strike(stage, "makes no calls", voter)
+        for _ in range(random.randint(1, 3)):
+            stage.write(leader)
+            voter = await stage.restart(voter)
+            await trio.sleep(random.random())
+        await trio.sleep(1)
+        stage.cut_link(holder, unreachable)
+        await trio.sleep(5)
+    repair()
+
+
+@story
 async def leader_dies_in_a_change_of_voters(stage):
     """No voter answers until the next leader has committed the change."""
     leader, _, holder = await nodes(stage)
@@ -147,6 +166,21 @@ async def short_direct_lock_of_a_dead_host(stage):
         stage.heal()
         stage.release_all()
         await trio.sleep(1)
+
+
+@story
+async def failover_needs_a_voter_that_makes_no_calls(stage):
+    """The leader can expire the lease only together with a voter that has restarted."""
+    leader, voter, holder = await nodes(stage)
+    _, waiter = await _queue(stage, holder, leader)
+    repair = strike(stage, "makes no calls", voter)
+    await stage.restart(voter)
+    await trio.sleep(2)
+    stage.cut_off(holder)
+    bound = stage.world.plan.grace + 2 * TTL
+    has_lock = lambda: not waiter.place.before  # noqa: E731
+    await within(stage, bound, has_lock, "dead leases end", "nobody has the lock")
+    repair()
 
 
 @story

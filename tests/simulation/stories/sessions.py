@@ -4,6 +4,8 @@ Most of them lead to the same situation: a majority renews a lease, and the lead
 it. locks.py then checks that the lease does not end before the time that its holder was told.
 """
 
+from contextlib import asynccontextmanager
+
 import msgspec
 import trio
 
@@ -13,7 +15,7 @@ from raftd.node.requests.lease_times import GRACE, LONG_TTL_MS
 from raftd.raft.changes import DemoteMember, PromoteMember
 from raftd.state_machine import features
 from raftd.state_machine.kv.leases import FOUNDING
-from raftd.wire.client_messages import CloneRequest
+from raftd.wire.client_messages import CloneRequest, RelayedRead, SessionsRequest
 from tests.simulation.scenarios.clones import boot_clone
 from tests.simulation.scenarios.holders import holding, voters_ready
 from tests.simulation.scenarios.majority import Majority
@@ -226,6 +228,43 @@ async def majority_lacks_the_close(stage):
     await trio.sleep(0.3)
     await renew(stage, holder, lease)
     repair()
+
+
+@asynccontextmanager
+async def _restart_without_the_end(stage, voter, holder, lease):
+    """End the lease while only the leader applies entries. Then restart the voter, which can make
+    no calls. Yield the voter's new process."""
+    repair = strike(stage, "stalled state", holder)
+    stage.world.network.starved.add(voter.name)
+    await stage.ended(lease)
+    strike(stage, "makes no calls", voter)
+    restarted = await stage.restart(voter)
+    await trio.sleep(0.3)
+    yield restarted
+    repair()
+
+
+@story
+async def relayed_read_is_ahead(stage):
+    """The holder's node relays a read index to a voter that cannot apply the end of the lease."""
+    leader, voter, holder, lease = await unknown_to_the_leader(stage)
+    network = stage.world.network
+    async with _restart_without_the_end(stage, voter, holder, lease):
+        network.lets_through = lambda source, target, _: leader.name not in {source, target}
+        for _ in range(3):
+            await renew(stage, holder, lease)
+            await trio.sleep(0.3)
+
+
+@story
+async def relayed_read_arrives_late(stage):
+    """A read index from before the end of the lease reaches the voter after its next start."""
+    leader, voter, holder, lease = await unknown_to_the_leader(stage)
+    read = RelayedRead(voter.node.core.disk.identity.incarnation, leader.state.commit_index)
+    request = SessionsRequest("list", 0, relayed_read=read)
+    async with _restart_without_the_end(stage, voter, holder, lease) as restarted:
+        await restarted.ask(lambda: restarted.node.renewals.handle(request))
+        await renew(stage, holder, lease)
 
 
 @story
