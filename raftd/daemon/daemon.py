@@ -81,7 +81,7 @@ def run(config: Config) -> int:
             with closing(store), recording() as record:
                 process.settle_memory()
                 trio.run(_run, config, disk, store, own, keys, record, clock=RawClock())
-            reserve.keep(config.data_dir)
+            reserve.keep(config.data_dir, reserve.STOPPED_BYTES)
             clean = True
         finally:
             background.WRITER.finish()
@@ -112,12 +112,15 @@ def _open(config: Config, initial: Configuration | None = None) -> tuple[Disk, S
     )
 
     def open_state() -> SqliteState:
+        reserve.shrink(config.data_dir, reserve.NODE_ID_BYTES)
+        state = SqliteState(config.data_dir / "state")
         reserve.release(config.data_dir)
-        return SqliteState(config.data_dir / "state")
+        return state
 
     with ExitStack() as on_failure:
         opened = open_data(open_disk, open_state, on_failure)
         on_failure.pop_all()
+    reserve.keep(config.data_dir, reserve.RUNNING_BYTES)
     return opened
 
 

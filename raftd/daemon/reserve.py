@@ -1,7 +1,12 @@
-"""Reserves disk space while the node is stopped, so that it can start on a full disk.
+"""Reserves disk space in a file, so that the node can start on a full disk.
 
-SQLite deletes its write-ahead log and the log's index when the state is closed, and cannot open the
-state without creating them again. After a crash, those files still have their space.
+A start needs space for two steps:
+
+1. SQLite creates its write-ahead log and the log's index, which it deletes when the state is
+   closed. If they still exist, it copies the log into the database, which can take all free space.
+2. The node writes its new incarnation to `node-id`.
+
+A running node keeps part of the reserve, because the disk may be full when it stops or crashes.
 """
 
 from __future__ import annotations
@@ -10,14 +15,28 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
+STOPPED_BYTES = 384 << 10
+RUNNING_BYTES = 128 << 10
+NODE_ID_BYTES = 32 << 10
+"""The part that is withheld from SQLite for the second step."""
+_PAGE_BYTES = 4096
+"""A larger write can fail completely, although there is space for a part of it."""
 _FILE = "state/reserve"
-_BYTES = 256 << 10
 
 
-def keep(data_dir: Path) -> None:
-    """Reserve as much of the space as is available."""
-    with suppress(OSError), (data_dir / _FILE).open("xb", buffering=0) as file:
-        file.write(os.urandom(_BYTES))  # A compressing file system would not store zeros.
+def keep(data_dir: Path, size_bytes: int) -> None:
+    """Extend the reserve to `size_bytes`, or to as much of that as is available."""
+    with suppress(OSError), (data_dir / _FILE).open("ab", buffering=0) as file:
+        for _ in range(file.tell(), size_bytes, _PAGE_BYTES):
+            file.write(os.urandom(_PAGE_BYTES))  # A compressing file system would not store zeros.
+
+
+def shrink(data_dir: Path, size_bytes: int) -> None:
+    """Release all but `size_bytes` of the reserve."""
+    path = data_dir / _FILE
+    with suppress(OSError):
+        if path.lstat().st_size > size_bytes:
+            os.truncate(path, size_bytes)
 
 
 def release(data_dir: Path) -> None:

@@ -32,6 +32,7 @@ from raftd.state_machine.errors import (
     faults_are_damage,
     files,
     in_words,
+    is_disk_full,
     remove,
     sync,
 )
@@ -284,9 +285,11 @@ def _open_existing(path: Path, tables: Tables, durable: bool) -> sqlite3.Connect
     with faults_are_damage():
         connection = connect(path, patience=_BUSY_TIMEOUT, durable=durable)
         try:
-            # Copy the contents of the write-ahead log into the file.
-            _pragma(connection, "wal_checkpoint(TRUNCATE)")
-            check_ends(connection, path, formats.identify(connection, path, tables))
+            is_complete = _empty_wal(connection, path)
+            format_ = formats.identify(connection, path, tables)
+            if is_complete:
+                _check_size(connection, path)
+            _check_position(connection, format_)
             _tune(connection, durable)
         except BaseException:
             connection.close()
@@ -294,14 +297,34 @@ def _open_existing(path: Path, tables: Tables, durable: bool) -> sqlite3.Connect
     return connection
 
 
+def _empty_wal(connection: sqlite3.Connection, path: Path) -> bool:
+    """Copy the write-ahead log into the file. Return False if the disk has no space for that.
+    SQLite then reads the missing pages from the log until a later checkpoint succeeds."""
+    try:
+        _pragma(connection, "wal_checkpoint(TRUNCATE)")
+    except sqlite3.Error as error:
+        if not is_disk_full(error, path):
+            raise
+        return False
+    return True
+
+
 def check_ends(connection: sqlite3.Connection, path: Path, format_: int) -> None:
     """Check the size of the file, and the position that it states. Raises CorruptState."""
+    _check_size(connection, path)
+    _check_position(connection, format_)
+
+
+def _check_size(connection: sqlite3.Connection, path: Path) -> None:
     # SQLite itself reads zeros from a truncated last page.
     pages, page_size = _pragma(connection, "page_count"), _pragma(connection, "page_size")
     if (size := path.stat().st_size) != int(pages or 0) * int(page_size or 0):
         raise CorruptState(
             f"it has {size} bytes, but should have {pages} pages of {page_size} bytes"
         )
+
+
+def _check_position(connection: sqlite3.Connection, format_: int) -> None:
     index, term = position(connection)
     if index < 0 or term < 0:
         raise CorruptState(f"its last applied entry is invalid: index {index}, term {term}")

@@ -113,6 +113,14 @@ class OSErrors:
         raise _explained(error, self._path) from error
 
 
+def is_disk_full(error: sqlite3.Error, path: Path) -> bool:
+    """Return whether a write has failed for lack of space. A failed sync never counts, because it
+    may have lost data."""
+    if _extended_code(error) in _SYNCING:
+        return False
+    return _explained(error, path).errno in {errno.ENOSPC, errno.EDQUOT}
+
+
 def _explained(error: sqlite3.Error, path: Path) -> StateError:
     code = _code(error)
     number = _KNOWN.get(code, errno.EIO)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Generator
+from random import Random
 
 import pytest
 
-from raftd.exit_status import ExitStatus
 from tests.support.daemons.client import CallError, NoAnswer
 from tests.support.daemons.cluster import Cluster
 from tests.support.daemons.load import Load, assert_linearizable, read_back
@@ -79,13 +79,45 @@ def test_the_only_voter_starts_although_its_disk_filled_up_while_it_was_stopped(
             assert client.get("a") == "1"
 
 
+@pytest.mark.parametrize(("kind", "seed"), [("tmpfs", 0), ("tmpfs", 1), ("ext4", 2), ("ext4", 3)])
+def test_a_node_restarts_although_its_disk_filled_up_while_it_ran(kind: str, seed: int) -> None:
+    """The state's write-ahead log has more pages than the database file can take."""
+    random = Random(seed)
+    acknowledged = {}
+    with Cluster(1, limits=LIMITS) as cluster:
+        (node,) = cluster
+        cluster.belongings.enter_context(mounted(kind, node.data, 24))
+        cluster.start().wait_until_writable(node, "a", "1")
+        fill_at = random.randint(15, 40)
+        with pytest.raises((CallError, NoAnswer)), node.client() as client:
+            for number in range(1000):
+                if number == fill_at:
+                    fill(node.data / "filler")
+                value = random.randbytes(10_000).hex()
+                client.put(f"key{number}", value, 4000)
+                acknowledged[f"key{number}"] = value
+        assert len(acknowledged) >= fill_at
+        for number in range(3):
+            random.choice([node.stop, node.kill])()
+            fill(node.data / f"filler{number}")
+            node.start()
+            wait_until(lambda: not node.running or node.status(), "it starts, or does not")
+            assert node.running, node.log_of_this_life
+            wait_until(lambda: _has_disk_finding(node), "it reports the lack of space")
+        (node.data / "filler").unlink()
+        cluster.wait_until_writable(node, "b", "2")
+        with node.client() as client:
+            assert {key: client.get(key) for key in acknowledged} == acknowledged
+        assert "corrupt" not in node.log
+
+
 def _has_disk_finding(node: Node) -> bool:
     codes = {each["code"] for each in node.wait_until_up()["findings"]}
     return not codes.isdisjoint({"disk-low", "disk-full"})
 
 
 def test_a_follower_that_starts_on_a_full_disk_reports_it_and_recovers() -> None:
-    """pitfall 67: the node either starts or exits, and reports the problem in both cases."""
+    """pitfall 67: the node has crashed, so it could reserve no space when it stopped."""
     with small_cluster("tmpfs") as cluster:
         leader = cluster.wait_for_leader()
         follower = cluster.others(leader)[0]
@@ -95,16 +127,10 @@ def test_a_follower_that_starts_on_a_full_disk_reports_it_and_recovers() -> None
         fill(follower.data / "filler")
         follower.start()
         wait_until(lambda: not follower.running or follower.status(), "it starts, or does not")
-        if follower.running:
-            for number in range(30):
-                cluster.wait_until_writable(leader, "b", f"{number}" + "x" * 20_000)
-            wait_until(lambda: "disk full" in _problem(follower), "it says so")
-        else:
-            follower.wait_for_exit(ExitStatus.TRY_AGAIN)
-            assert "No space left" in follower.log_of_this_life
-            assert "Traceback" not in follower.log_of_this_life
-            assert "damaged" not in follower.log_of_this_life
-            assert "corrupt" not in follower.log_of_this_life
+        assert follower.running, follower.log_of_this_life
+        for number in range(30):
+            cluster.wait_until_writable(leader, "b", f"{number}" + "x" * 20_000)
+        wait_until(lambda: "disk full" in _problem(follower), "it says so")
         cluster.wait_until_writable(leader, "a", "2")
         (follower.data / "filler").unlink()
         cluster.start()
