@@ -20,7 +20,7 @@ from raftctl.parsing.options import Group, pass_session
 from raftd.client.errors import CallError
 from raftd.client.protocol import INVALID_PARAMETER, KV, SNAPSHOTS
 from raftd.ha.base import formats
-from raftd.ha.base.failure import Failure
+from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.base.text import clean
 from raftd.storage import backup
 from raftd.storage.backup import InvalidBackup
@@ -52,9 +52,15 @@ def take(session: CommandSession) -> None:
     """Take a snapshot on this node now.
 
     The node also takes a snapshot automatically whenever its log has grown enough. Taking a
-    snapshot does not block writes.
+    snapshot does not block writes. If the node cannot store a snapshot, the command fails.
     """
     answer, _ = _take(session, _TAKE_WAIT_S)
+    why_not_stored = answer.get("why_not_stored")
+    if why_not_stored is not None:
+        refuse(
+            f"cannot take a snapshot: {clean(why_not_stored)}. Do not stop the node. Save a backup"
+            " with `raftctl snapshot save FILE`, and then run `raftctl doctor`"
+        )
     if session.json:
         session.printer.json({"snapshot": answer})
         return

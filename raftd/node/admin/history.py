@@ -73,30 +73,33 @@ class History:
             self._notice_deletion(error)
             if not self._must_rescue:
                 raise Refused(f"cannot take a snapshot: {error}") from error
-            return await self._describe_copy()
+            return await self._describe_copy(str(error))
         if not self.snapshots():
             raise Refused("no entry has been applied yet")
-        if self._disk.snapshot is before and await self._in_thread(self._is_snapshot_corrupt):
-            return await self._describe_copy()
+        if self._disk.snapshot is before:
+            fault = await self._in_thread(self._find_snapshot_fault)
+            if fault is not None:
+                return await self._describe_copy(f"{fault}, and a new one needs a write")
         return self.snapshots()[0]
 
-    async def _describe_copy(self) -> SnapshotInfo:
+    async def _describe_copy(self, why_not_stored: str) -> SnapshotInfo:
         reader = await self._rescued()
         await self._close(reader)
-        return self._info(reader.metadata)
+        return replace(self._info(reader.metadata), why_not_stored=why_not_stored)
 
-    def _is_snapshot_corrupt(self) -> bool:
-        """Read the whole snapshot, which reports any damage. Runs in a worker thread."""
+    def _find_snapshot_fault(self) -> str | None:
+        """Return why the stored snapshot is unusable, or None. This reads the whole snapshot, which
+        reports any damage. Runs in a worker thread."""
         try:
             reader = self._disk.open_snapshot()
             if reader is not None:
                 with closing(reader):
                     reader.verify()
         except DirectoryDamaged:
-            return True
-        except (OSError, StorageError):
-            return False  # `state` handles a file that cannot be opened
-        return False
+            return "the current snapshot is corrupt"
+        except (OSError, StorageError) as error:
+            return f"the current snapshot cannot be read ({error})"
+        return None
 
     def snapshots(self) -> list[SnapshotInfo]:
         """Return the snapshots, the newest first."""

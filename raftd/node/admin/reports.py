@@ -252,7 +252,7 @@ class LogEntry(msgspec.Struct, frozen=True):
     state: str
 
 
-class SnapshotInfo(msgspec.Struct, frozen=True):
+class SnapshotInfo(msgspec.Struct, frozen=True, omit_defaults=True):
     """Describes a snapshot, with the same fields as a backup (raftd.storage.backup)."""
 
     cluster_id: str
@@ -264,6 +264,8 @@ class SnapshotInfo(msgspec.Struct, frozen=True):
     time_ms: int
     size: int
     sha256: str
+    why_not_stored: str | None = None
+    """Set by `History.take` if this describes only a temporary copy of the state."""
 
 
 class LogInfo(msgspec.Struct, frozen=True):

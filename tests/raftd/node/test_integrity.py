@@ -255,6 +255,7 @@ async def test_a_backup_works_while_a_corrupt_snapshot_cannot_be_replaced(
         file = leader.disk.snapshot_file
         flip(file, file.read_bytes().index(b"a value to damage"))
         assert "needs a write" in (await verify(leader)).why_not_repaired
+        assert "is corrupt" in (await leader.node.take_snapshot()).why_not_stored
         async with leader.node.state(None) as state:
             assert b"a value to damage" in await state.read(0, state.info.size)
 

@@ -28,7 +28,7 @@ async def test_a_backup_rescues_the_keys_of_a_deleted_directory(
             await host.node.take_snapshot()
         shutil.rmtree(host.directory / deleted)
         if takes_first:
-            await host.node.take_snapshot()
+            assert (await host.node.take_snapshot()).why_not_stored
         async with host.node.state(None) as saved:
             (tmp_path / "rescue").write_bytes(await saved.read(0, saved.info.size))
     with closing(sqlite3.connect(tmp_path / "rescue")) as connection:
