@@ -68,11 +68,7 @@ def test_the_only_voter_starts_although_its_disk_filled_up_while_it_was_stopped(
         cluster.start().wait_until_writable(node, "a", "1")
         for number in range(3):
             node.stop()
-            fill(node.data / f"filler{number}")
-            node.start()
-            wait_until(lambda: not node.running or node.status(), "it starts, or does not")
-            assert node.running, node.log_of_this_life
-            wait_until(lambda: _has_disk_finding(node), "it reports the lack of space")
+            _start_on_a_full_disk(node, f"filler{number}")
         (node.data / "filler0").unlink()
         cluster.wait_until_writable(node, "b", "2")
         with node.client() as client:
@@ -99,16 +95,20 @@ def test_a_node_restarts_although_its_disk_filled_up_while_it_ran(kind: str, see
         assert len(acknowledged) >= fill_at
         for number in range(3):
             random.choice([node.stop, node.kill])()
-            fill(node.data / f"filler{number}")
-            node.start()
-            wait_until(lambda: not node.running or node.status(), "it starts, or does not")
-            assert node.running, node.log_of_this_life
-            wait_until(lambda: _has_disk_finding(node), "it reports the lack of space")
+            _start_on_a_full_disk(node, f"filler{number}")
         (node.data / "filler").unlink()
         cluster.wait_until_writable(node, "b", "2")
         with node.client() as client:
             assert {key: client.get(key) for key in acknowledged} == acknowledged
         assert "corrupt" not in node.log
+
+
+def _start_on_a_full_disk(node: Node, filler: str) -> None:
+    fill(node.data / filler)
+    node.start()
+    wait_until(lambda: not node.running or node.status(), "it starts, or does not")
+    assert node.running, node.log_of_this_life
+    wait_until(lambda: _has_disk_finding(node), "it reports the lack of space")
 
 
 def _has_disk_finding(node: Node) -> bool:
