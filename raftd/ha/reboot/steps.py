@@ -219,5 +219,8 @@ def why_unsafe_to_stop(status: Status, node: str | None = None) -> str | None:
         reason = voter.get("why_not_spare")
         if reason and voter["reachable"]:
             reasons.append(f"{voter['name']} {reason}")
+    for finding in findings.of(status):
+        if finding["code"] == "no-tolerance" and not reasons:  # a link between two voters is down
+            return findings.message(finding)
     why = "; ".join(reasons) or f"a quorum is {status['quorum']} of {status['voters']} voters"
     return f"the cluster cannot write without {node}: {why}"

@@ -10,11 +10,17 @@ A voter counts as a spare if it could help to commit the next write immediately:
 A node is safe to stop if the other voters that count are a majority. The status and membership
 changes use this module, and drains, restarts and reboots follow the status. The rule never decides
 whether the cluster accepts writes now.
+
+Without the leader, that majority must hold an election. Any of its voters may have the longest log,
+so they must all be able to call each other. Only the reports for a status describe those links.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from itertools import permutations
+from typing import NamedTuple
 
 from raftd.node.admin.reports import NodeReport
 from raftd.raft import quorum
@@ -23,6 +29,11 @@ from raftd.raft.state import Settings
 from raftd.workloads.readiness import DATA_LOST
 
 SILENT = "does not respond"
+
+
+class Link(NamedTuple):
+    source: str
+    target: str
 
 
 class Spares:
@@ -51,10 +62,14 @@ class Spares:
         for name in sorted(self._voters):
             if reason := self._why_excluded(name):
                 self.excluded[name] = reason
+        self.broken_links = list(self._find_broken_links())
+        """The connections that fail between followers that count."""
 
     @property
     def failures_tolerated(self) -> int:
-        return max(0, self._surplus(without=None))
+        if_leader_survives = self._surplus(without=None)
+        if_leader_fails = 1 + self._surplus(without=self._leader.name)
+        return max(0, min(if_leader_survives, if_leader_fails))
 
     def needed(self) -> set[str]:
         """Return the running voters that must not stop. These include a voter that does not count
@@ -66,7 +81,18 @@ class Spares:
         """Return by how many the voters that count exceed a majority, in the weaker half of a joint
         configuration."""
         counted = self._voters - self.excluded.keys() - {without}
+        if without == self._leader.name:
+            counted -= _disconnected(self.broken_links)
         return min((len(half & counted) - quorum.size(half) for half in self._halves), default=0)
+
+    def _find_broken_links(self) -> Iterator[Link]:
+        followers = self._voters - self.excluded.keys() - {self._leader.name}
+        for source, target in permutations(sorted(followers), 2):
+            if self._reports[target].uptime_ms < self._silence_ms:
+                continue  # the source may not have tried again since the target's start
+            vitals = self._reports[source].vitals
+            if vitals and target in vitals.troubles:
+                yield Link(source, target)
 
     def _why_excluded(self, name: str) -> str | None:
         report = self._reports.get(name)
@@ -104,6 +130,17 @@ class Spares:
         if follower is None or follower.refused:
             return False
         return (follower.last_contact_ms or 0) <= self._silence_ms
+
+
+def _disconnected(broken_links: list[Link]) -> set[str]:
+    """Return a small set of voters without which no link is broken."""
+    voters = set()
+    while broken_links:
+        counts = Counter(name for link in broken_links for name in link)
+        worst, _ = counts.most_common(1)[0]
+        voters.add(worst)
+        broken_links = [link for link in broken_links if worst not in link]
+    return voters
 
 
 def _due_index(leader: NodeReport, reports: Mapping[str, NodeReport]) -> int:

@@ -203,7 +203,8 @@ class Status:
         reports[state.name] = msgspec.structs.replace(
             self.report(), time_ms=asked_ms, vitals=vitals
         )
-        status = self._combine(reports)
+        spares = self._spares(reports)
+        status = self._combine(reports, spares)
         leader = _leader(reports)
         followers = leader.peers if leader else ()
         refused = {follower.name for follower in followers if follower.refused}
@@ -215,6 +216,7 @@ class Status:
             self._core.settings.raft,
             refused=refused.union(self._peers.refused),
             refusing=self._peers.refused_by,
+            broken_links=spares.broken_links if spares is not None else (),
         )
         return msgspec.structs.replace(status, findings=cluster.findings(facts))
 
@@ -233,13 +235,12 @@ class Status:
         accepted = {name: report for name, report in reports.items() if name not in refused}
         return Spares(leader, accepted, self._state.configuration, self._state.settings)
 
-    def _combine(self, reports: dict[str, NodeReport]) -> ClusterStatus:
+    def _combine(self, reports: dict[str, NodeReport], spares: Spares | None) -> ClusterStatus:
         """Return the status of the cluster, given the reports of the members that responded."""
         state = self._state
         configuration = state.configuration
         own = reports[state.name]
         leader = _leader(reports)
-        spares = self._spares(reports)
         excluded = spares.excluded if spares is not None else {}
         members = []
         for name in configuration.members:

@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from raftd.node.admin.reports import ClusterStatus, NodeReport, Vitals
+from raftd.node.admin.spares import Link
 from raftd.raft.configuration import Configuration
 from raftd.raft.state import Settings
 
@@ -22,6 +23,8 @@ class ClusterFacts(NamedTuple):
     """The members that others refuse."""
     refusing: Collection[str]
     """The members that refuse this node."""
+    broken_links: Collection[Link] = ()
+    """The connections that fail between otherwise healthy followers."""
 
     @property
     def vitals(self) -> dict[str, Vitals]:

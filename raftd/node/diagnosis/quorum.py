@@ -19,7 +19,7 @@ def findings(facts: ClusterFacts) -> Iterator[Finding]:
         cause = "the cluster was just restored or recovered, and grants no leases or locks yet"
         yield finding("restore-waiting", CLUSTER, cause, "raftctl status")
     if status.writable:
-        yield from tolerance.findings(status)
+        yield from tolerance.findings(facts)
     else:
         yield _not_writable(facts)
 

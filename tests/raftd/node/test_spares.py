@@ -1,5 +1,8 @@
 """A lagging voter is not a spare: for the status of any node, and for membership changes."""
 
+from itertools import permutations
+from random import Random
+
 import pytest
 import trio
 from msgspec.structs import replace
@@ -7,7 +10,7 @@ from msgspec.structs import replace
 from raftd.node.admin.spares import Spares
 from raftd.raft.changes import DemoteMember, RemoveMember, ReplaceMember, SetAddress
 from tests.raftd.api.findings import later
-from tests.raftd.node.cluster import running
+from tests.raftd.node.cluster import Port, running
 from tests.raftd.node.lagging import caught_up, grow, lose_entries, without_n3
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("autojump_clock")]
@@ -163,3 +166,49 @@ async def test_followers_apply_the_rule_if_the_leader_runs_0_6(tmp_path):
             assert await verdict(asked) == (0, {leader.name, other.name})
             assert BEHIND in (await change(asked, RemoveMember(other.name))).refused
             assert not (await change(asked, RemoveMember(slow.name))).refused
+
+
+@pytest.fixture
+def blocked_links_are_reported(monkeypatch):
+    def trouble_with(port, name):
+        return "connection timed out" if (port._name, name) in port._network.blocked else None
+
+    monkeypatch.setattr(Port, "trouble_with", trouble_with)
+
+
+@pytest.mark.usefixtures("blocked_links_are_reported")
+@pytest.mark.parametrize("size", [3, 5])
+async def test_a_follower_that_makes_no_calls_cannot_replace_the_leader(tmp_path, size):
+    async with running(tmp_path, size) as cluster:
+        leader = await cluster.leader()
+        mute, *others = await cluster.followers()
+        cluster.network.blocked |= {(mute.name, host.name) for host in (leader, *others)}
+        await trio.sleep(6)
+        assert await verdict(leader) == ((0, {leader.name}) if size == 3 else (1, set()))
+        status = await leader.node.status(timeout=1)
+        causes = [finding.cause for finding in status.findings if finding.code == "no-tolerance"]
+        assert any(f"{mute.name} cannot reach" in cause for cause in causes) == (size == 3)
+        cluster.network.blocked.clear()
+        assert await verdict(leader) == (size // 2, set())
+
+
+@pytest.mark.usefixtures("blocked_links_are_reported")
+@pytest.mark.parametrize("seed", range(12))
+async def test_a_leader_that_is_safe_to_stop_is_replaced_despite_broken_links(tmp_path, seed):
+    """Links are repaired in random order until the status calls the leader safe to stop."""
+    random = Random(seed)
+    async with running(tmp_path, random.choice([3, 5])) as cluster:
+        leader = await cluster.leader()
+        names = [host.name for host in await cluster.followers()]
+        links = list(permutations(names, 2))
+        random.shuffle(links)
+        cluster.network.blocked |= set(links)
+        await trio.sleep(6)
+        while leader.name in (await leader.node.status(timeout=1)).must_not_stop:
+            cluster.network.blocked.remove(links.pop())
+        cluster.network.blocked.add((leader.name, random.choice(names)))
+        await leader.put("one follower", "lacks this")
+        await cluster.crash(leader.name)
+        with trio.fail_after(20):
+            successor = await cluster.leader(among=names)
+            await successor.put("a", "1")
