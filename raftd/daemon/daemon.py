@@ -81,9 +81,9 @@ def run(config: Config) -> int:
             with closing(store), recording() as record:
                 process.settle_memory()
                 trio.run(_run, config, disk, store, own, keys, record, clock=RawClock())
-            reserve.keep(config.data_dir, reserve.STOPPED_BYTES)
             clean = True
         finally:
+            reserve.keep(config.data_dir, reserve.STOPPED_BYTES)
             background.WRITER.finish()
             _close_disk(disk, clean=clean)
     except KeyboardInterrupt:

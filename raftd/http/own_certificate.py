@@ -7,6 +7,7 @@ Its CA signs nothing else and never expires. The CA is stored in the data direct
 from __future__ import annotations
 
 import ipaddress
+import os
 import re
 import shutil
 import socket
@@ -66,7 +67,7 @@ class OwnCertificate:
             with storage_errors("write", self._path, raise_disk_full=True):
                 document.write(REAL_FILES, self._path, FILE, found)
         if found is None or found.member != member:
-            with self._scratch() as place:
+            with self._scratch(self._path.parent) as place:
                 authority.create(place, days=None)
                 found = _Authority(member, *_pair(place, authority.NAME))
                 document.write(REAL_FILES, self._path, FILE, found)
@@ -78,18 +79,29 @@ class OwnCertificate:
         age = now - self._made
         if hosts <= self._hosts and -authority.BACKDATED_S / 2 < age < RENEWED_DAYS * 86_400:
             return False
-        with self._scratch() as place:
-            (place / "ca.pem").write_text(self._authority.certificate)
-            (place / "ca.key").write_text(self._authority.key)
-            authority.issue_for_server(place, "raftd", sorted(hosts), VALID_DAYS)
-            self.pair = _pair(place, "raftd")
+        try:
+            self._issue(hosts, self._path.parent)
+        except FAILURES:
+            # The node must start on a full disk. systemd's runtime directory is in memory.
+            runtime_directory = os.environ.get("RUNTIME_DIRECTORY", "").partition(":")[0]
+            if not runtime_directory:
+                raise
+            self._issue(hosts, Path(runtime_directory))
         self._hosts = hosts
         self._made = now
         return True
 
+    def _issue(self, hosts: set[str], directory: Path) -> None:
+        """Replace `pair`, using temporary files in `directory`."""
+        with self._scratch(directory) as place:
+            (place / "ca.pem").write_text(self._authority.certificate)
+            (place / "ca.key").write_text(self._authority.key)
+            authority.issue_for_server(place, "raftd", sorted(hosts), VALID_DAYS)
+            self.pair = _pair(place, "raftd")
+
     @contextmanager
-    def _scratch(self) -> Iterator[Path]:
-        place = self._path.absolute().with_suffix(".new")
+    def _scratch(self, directory: Path) -> Iterator[Path]:
+        place = directory.absolute() / f"{FILE}.new"
         shutil.rmtree(place, ignore_errors=True)
         try:
             with storage_errors("write", place, raise_disk_full=True):

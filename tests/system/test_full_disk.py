@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from tests.support.daemons.client import CallError, NoAnswer
-from tests.support.daemons.cluster import Cluster
+from tests.support.daemons.cluster import Cluster, free_port
 from tests.support.daemons.load import Load, assert_linearizable, read_back
 from tests.support.daemons.node import Node
 from tests.support.history import Recorder
@@ -76,11 +76,16 @@ def test_the_only_voter_starts_although_its_disk_filled_up_while_it_was_stopped(
 
 
 @pytest.mark.parametrize(("kind", "seed"), [("tmpfs", 0), ("tmpfs", 1), ("ext4", 2), ("ext4", 3)])
-def test_a_node_restarts_although_its_disk_filled_up_while_it_ran(kind: str, seed: int) -> None:
-    """The state's write-ahead log has more pages than the database file can take."""
+def test_a_node_restarts_although_its_disk_filled_up_while_it_ran(
+    kind, seed, tmp_path, monkeypatch
+):
+    """The state's write-ahead log has more pages than the database file can take, and each start
+    issues a certificate for the etcd port."""
+    monkeypatch.setenv("RUNTIME_DIRECTORY", str(tmp_path))
+    etcd = {"listen": f"https://127.0.0.1:{free_port()}"}
     random = Random(seed)
     acknowledged = {}
-    with Cluster(1, limits=LIMITS) as cluster:
+    with Cluster(1, limits=LIMITS, etcd=etcd) as cluster:
         (node,) = cluster
         cluster.belongings.enter_context(mounted(kind, node.data, 24))
         cluster.start().wait_until_writable(node, "a", "1")
