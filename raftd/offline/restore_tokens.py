@@ -18,7 +18,7 @@ def prepare(
     """Return this node and the addresses of all members, without changing anything.
 
     Without a configuration, this node is the member whose address belongs to this host. Exit if
-    this node is not one of the members."""
+    this node is not one of the members, or has another member's address."""
     entries = [f"{name}={url}" for name, url in info.members.items() if "tcp://" in url]
     members = hosts.members(entries if given is None else given.split(","), encrypted=True)
     file: Path | None = None
@@ -36,4 +36,11 @@ def prepare(
             " the new cluster with --members NAME=ADDRESS,...",
             ExitStatus.USAGE,
         )
+    for other, url in members.items():
+        if other != name and url == members[name]:
+            say.fail(
+                f"{name} is now at {url}, which is the address of {other} in the backup; specify"
+                " the current addresses of all members with --members NAME=ADDRESS,...",
+                ExitStatus.USAGE,
+            )
     return LocalNode(name, members[name], file), members

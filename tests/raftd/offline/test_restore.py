@@ -304,3 +304,13 @@ def test_a_trial_node_can_restore_only_a_single_node(etc: Path, tmp_path: Path) 
     single = save(etc, {"node1": "tcp://192.0.2.1:7001"})
     assert restore(single).exit_code == 0
     assert trial.exists()
+
+
+def test_a_node_cannot_take_the_address_that_another_member_has_in_the_backup(etc, tmp_path):
+    swapped = {"node1": OLD["node2"], "node2": OLD["node1"]}
+    config = configure(etc, "node1", swapped, "own_keys = true")
+    before = config.read_text()
+    done = restore(save(tmp_path, OLD))
+    assert done.exit_code == 64
+    assert "the address of node2 in the backup" in " ".join(done.stderr.split())
+    assert config.read_text() == before
