@@ -104,7 +104,7 @@ def _hints(name: str, found: Survey, contact: Contact) -> Iterator[str]:
     elif holder.has_failed:
         yield f"{name} {holder.state}: for details, run `systemctl status {name}` on {holder.node}"
     if len(found.units[name]) == 1:
-        yield f"{name} has no standby: set it up on another host with `raftctl units add`"
+        yield f"{name} has no standby: {_standby_advice(contact)}"
     if found.is_held(name):
         yield f"{name} does not fail over until you run `raftctl units resume {name}`"
     if (preference := found.preference(name)).suspended:
@@ -113,6 +113,14 @@ def _hints(name: str, found: Survey, contact: Contact) -> Iterator[str]:
     yield from failback.hints(name, found)
     for standby in found.units[name][1:]:
         yield from _standby_hints(name, standby, contact)
+
+
+def _standby_advice(contact: Contact) -> str:
+    """Return how to get a standby. A host that has the set may only be unable to join the queue."""
+    codes = {finding["code"] for finding in contact.status.get("findings", ())}
+    if codes & {"member-down", "member-problem", "member-refused", "link-down", "disk-full"}:
+        return "first repair the members that `raftctl doctor` reports"
+    return "set it up on another host with `raftctl units add`"
 
 
 def _standby_hints(name: str, standby: Candidate, contact: Contact) -> Iterator[str]:

@@ -166,7 +166,8 @@ def _no_quorum_left(change: Change, after: QuorumReport) -> str:
 def _must_listen(name: str) -> str:
     return (
         f"{name} must also listen on the new address: set it in the node's configuration"
-        f" file, and run `systemctl restart raftd@{name}` on its host"
+        f" file, and run `systemctl restart raftd@{name}` on its host. Skip this if the address"
+        " is only a temporary one for swapping two members' addresses"
     )
 
 

@@ -15,6 +15,9 @@ from trio.lowlevel import ParkingLot
 from raftd.findings import Fact
 from raftd.node.peers.network import Network
 
+_UNUSED_PORT = 7999
+_SEE_MANUAL = 'see "Move the cluster to a new network" in operations/members.md in the manual'
+
 
 @dataclass(slots=True)
 class Route:
@@ -95,15 +98,49 @@ class Routes:
             f" cluster has stored {route.stored}. If {name} has moved, store its new address;"
             " otherwise, correct [members] in the files and restart those nodes"
         )
-        for other, address in self.stored.items():
-            if other != name and address == route.address:
-                cause += (
-                    f". The new address is still stored for {other}, so change the address of"
-                    f' {other} first: see "Move the cluster to a new network" in'
-                    " operations/members.md in raftd's manual"
-                )
-        command = f"raftctl members set-address {name} {quote(route.address)}"
+        command = _set_address(name, route.address)
+        if swapped := self._swapped_with(name):
+            first = swapped[0]
+            cause += (
+                f". {' and '.join(swapped)} have swapped their addresses, so wait until all members"
+                f" are running, and first give {first} an unused port: {_SEE_MANUAL}"
+            )
+            command = _set_address(first, _temporary(self.configured[first]))
+        elif other := self._previous_owner(name):
+            cause += (
+                f". The new address is still stored for {other}, so change the address of"
+                f" {other} first: {_SEE_MANUAL}"
+            )
         return Fact("address-outdated", cause, command, subject=name)
+
+    def _previous_owner(self, name: str) -> str | None:
+        """Return the other member whose stored address the file gives to this member, or None."""
+        for other, stored in self.stored.items():
+            if other != name and stored == self.configured.get(name):
+                return other
+        return None
+
+    def _swapped_with(self, name: str) -> list[str]:
+        """Return the sorted members that have passed their addresses around in a cycle, or an empty
+        list if this member is not in such a cycle."""
+        members = [name]
+        owner = self._previous_owner(name)
+        while owner is not None and owner not in members:
+            members.append(owner)
+            owner = self._previous_owner(owner)
+        return sorted(members) if owner == name else []
+
+
+def _set_address(name: str, address: str) -> str:
+    return f"raftctl members set-address {name} {quote(address)}"
+
+
+def _temporary(address: str) -> str:
+    """Return an address on the same host at which no member is expected."""
+    if address.startswith("ipc://"):
+        return f"{address}.unused"
+    without_port, _, _ = address.rpartition(":")
+    return f"{without_port}:{_UNUSED_PORT}"
 
 
 def _is_encrypted(address: str) -> bool:

@@ -109,11 +109,15 @@ class Reads:
             error: Exception
             if read.index > applied:
                 why = f"this node is behind: it has applied entry {applied}, and needs {read.index}"
+                if problem := self._core.health.problem:
+                    why += f" ({problem})"
                 error = Busy(why)
             elif read.stale or read.index:
                 error = Busy("this node did not finish the query in time")
             elif leader is None:
                 error = NoQuorum(NO_LEADER)
+            elif trouble := self._peers.trouble_with(leader):
+                error = NoQuorum(f"this node cannot reach its leader, {leader} ({trouble})")
             else:
                 error = NoQuorum(f"{leader} could not confirm in time that it is still the leader")
             read.fail(error)

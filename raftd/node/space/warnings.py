@@ -15,7 +15,7 @@ from raftd.node.core import Core
 from raftd.node.diagnosis.host import show_space
 from raftd.node.space.gauge import TIMEOUT_S, Gauge
 from raftd.node.space.guard import SpaceGuard
-from raftd.node.space.reserve import Usage
+from raftd.node.space.reserve import COPIES, Usage
 from raftd.quantities import size
 from raftd.state_machine.kv.growth import growing_prefix
 from raftd.state_machine.state_machine import StateLost
@@ -27,8 +27,8 @@ _TIGHT = (
 )
 
 _REFUSED = (
-    "clients' puts are refused, because no majority of the voters has disk space beyond the reserve"
-    " for deleting keys"
+    "clients' puts are refused, because no majority of the voters has enough disk space beyond the"
+    " reserve for deleting keys"
 )
 _ADVICE = (
     "Free disk space or, if a client writes too much, stop that client and delete its keys with"
@@ -87,6 +87,8 @@ class SpaceWarnings:
         command = "raftctl kv range --keys-only --limit 100"
         if usage is not None:
             sentences.append(self._figures(usage))
+            if usage.beyond_reserve_bytes > 0:
+                sentences.append(f"A put needs {COPIES} times its size beyond the reserve")
         if self._prefix:
             prefix = shlex.quote(self._prefix)
             sentences.append(f"Most of the newest keys' data is under {prefix}")

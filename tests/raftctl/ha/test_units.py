@@ -233,3 +233,10 @@ def test_the_state_runs_is_unconfirmed_while_the_service_is_down(raftctl, fake_n
     down = {"code": "service-down", "subject": "app.service", "cause": "the service is down"}
     fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [down]}}
     assert "runs (unconfirmed)" in raftctl("units", columns=100).text
+
+
+def test_a_missing_standby_is_not_blamed_on_the_setup_while_a_member_is_down(raftctl, fake_node):
+    status = canned.healthy()
+    status["findings"] = [{"code": "member-down", "subject": "node3", "cause": "no response"}]
+    fake_node.answers["GetStatus"] = {"status": status}
+    assert "db.service has no standby: first repair the members" in raftctl("units").text

@@ -113,7 +113,8 @@ def test_the_report_warns_of_even_numbers_silent_members_and_new_addresses() -> 
     moved = assess(network["n1"].state, network.now, SetAddress("n2", "tcp://x.test:1")).warnings
     assert moved[-1] == (
         "n2 must also listen on the new address: set it in the node's configuration file, and"
-        " run `systemctl restart raftd@n2` on its host"
+        " run `systemctl restart raftd@n2` on its host. Skip this if the address is only a"
+        " temporary one for swapping two members' addresses"
     )
 
 

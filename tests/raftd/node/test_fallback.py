@@ -233,9 +233,11 @@ async def test_two_members_swap_their_addresses(tmp_path):
         swapped = {"n1": OLD["n2"], "n2": OLD["n1"], "n3": OLD["n3"]}
         await move(cluster, swapped)
         await trio.sleep(15)
-        assert "change the address of n2 first" in (await cluster["n3"].outdated())["n1"].cause
-        await store(cluster, {"n1": "tcp://unused.test:7999"})
+        (command,) = {finding.command for finding in (await cluster["n3"].outdated()).values()}
+        *_, name, temporary = command.split()
+        await store(cluster, {name: temporary})
         await trio.sleep(12)
+        assert "change the address of n2 first" in (await cluster["n3"].outdated())["n1"].cause
         await store(cluster, {"n2": swapped["n2"], "n1": swapped["n1"]})
         assert (await cluster["n3"].node.status(timeout=1.0)).findings == ()
 

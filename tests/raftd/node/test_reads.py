@@ -15,7 +15,7 @@ from raftd.node.requests.queries import MAX_IN_PLACE_BYTES, SLICE_READS
 from raftd.raft.messages import AppendEntriesRequest
 from raftd.state_machine.kv import commands, queries
 from raftd.wire.client_messages import ReadIndexRequest, ReadIndexResponse
-from tests.raftd.node.cluster import Held, Weather, running, until
+from tests.raftd.node.cluster import Held, Port, Weather, running, until
 from tests.raftd.node.faults import hold
 
 
@@ -161,3 +161,15 @@ async def test_a_read_waits_while_an_older_state_replaces_the_one_it_needs(
             await trio.sleep(1)
             applying.release()
         assert found == [b"new"]
+
+
+async def test_a_follower_that_cannot_call_the_leader_does_not_blame_it(
+    autojump_clock, tmp_path, monkeypatch
+):
+    async with running(tmp_path) as cluster:
+        leader = await cluster.leader()
+        follower, _ = await cluster.followers()
+        cluster.network.blocked.add((follower.name, leader.name))
+        monkeypatch.setattr(Port, "trouble_with", lambda port, name: "connection refused")
+        with pytest.raises(NoQuorum, match=r"cannot reach its leader, .*connection refused"):
+            await follower.get("a")
