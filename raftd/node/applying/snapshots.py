@@ -28,6 +28,8 @@ RETRY_INTERVAL = 30.0
 """Seconds until the next attempt after a snapshot has failed."""
 _PAUSE = 1.0
 """Seconds to wait before the leader is asked to resend a chunk that could not be stored or used."""
+_CATCH_UP_INTERVAL = 1.0
+"""Seconds between two checks whether a follower still needs entries that the snapshot covers."""
 _CATCH_UP_FACTOR = 8
 """The factor by which the log may exceed its limit while a follower is catching up."""
 
@@ -64,6 +66,7 @@ class Snapshots:
         """Must be held to replace the newest snapshot."""
         self._kept_bytes = 0
         """The size of the log after the last snapshot."""
+        self._is_compaction_postponed = False
         self._received = Received(core.disk, partial(restoring.check, core.machine))
         self._writing = trio.Lock()
         """Must be held to write or discard received snapshots."""
@@ -200,12 +203,27 @@ class Snapshots:
         compact_index = self._compact_index(index)
         self._raft.snapshot_taken(metadata, compact_index)
         await self._in_thread(self._disk.compact, compact_index)
+        is_kept_for_follower = compact_index < min(index, self._first_kept() - 1)
+        if is_kept_for_follower and not self._is_compaction_postponed:
+            self._is_compaction_postponed = True
+            self._core.scheduler.in_task(self._compact_later)
         log.info(
             "took a snapshot of %d bytes up to entry %d; the log now begins at %d",
             metadata.size,
             index,
             self._disk.first_index,
         )
+
+    async def _compact_later(self) -> None:
+        """Finish a snapshot's compaction when the followers have caught up or fallen silent."""
+        while True:
+            await trio.sleep(_CATCH_UP_INTERVAL)
+            snapshot_index = self._disk.snapshot.last_included_index
+            if all(index > snapshot_index for index in self._needed_by_followers()):
+                break
+        self._is_compaction_postponed = False
+        await self.compact(self._compact_index(snapshot_index))
+        self._kept_bytes = min(self._kept_bytes, self._disk.used_bytes)
 
     async def compact(self, index: int) -> None:
         """Delete the log up to `index` as far as the snapshot covers it, even if a follower needs

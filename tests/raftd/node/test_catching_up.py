@@ -56,3 +56,19 @@ async def test_a_follower_that_never_catches_up_cannot_make_the_log_grow_without
             await trio.sleep(0.2)
             sizes.append(leader.disk.used_bytes)
         assert 4 * LOG_BYTES < max(sizes) < 10 * LOG_BYTES
+
+
+async def test_the_log_that_a_snapshot_kept_is_deleted_when_the_follower_stays_silent(
+    autojump_clock, tmp_path
+) -> None:
+    async with small(tmp_path, snapshot_log_bytes=1 << 20) as cluster:
+        leader = await cluster.leader()
+        follower, _ = await cluster.followers()
+        lose_entries(follower)
+        await grow(leader, 40)
+        await leader.node.take_snapshot()
+        await trio.sleep(5)
+        assert leader.disk.first_index == 1
+        await cluster.crash(follower.name)
+        await trio.sleep(5)
+        assert leader.disk.first_index > 1
