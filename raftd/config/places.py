@@ -71,13 +71,21 @@ def _runtime_directory(system: bool) -> Path:
         return platformdirs.user_runtime_path("raftd")
 
 
-def _given_by_systemd(variable: str, node: str) -> Path | None:
-    """Return the first absolute path in `variable`, a list such as /var/lib/raftd/node1:/srv/other.
-
-    If it does not end in the node's name, nodes may share it, so the node gets a subdirectory.
-    """
+def systemd_directory(variable: str) -> Path | None:
+    """Return the first absolute path in `variable`, a list such as /var/lib/raftd/a:/srv/other."""
     for text in os.environ.get(variable, "").split(":"):
         path = Path(text)
         if path.is_absolute():
-            return path if path.name == node else path / node
+            return path
     return None
+
+
+def _given_by_systemd(variable: str, node: str) -> Path | None:
+    """Return the node's directory according to `variable`.
+
+    If it does not end in the node's name, nodes may share it, so the node gets a subdirectory.
+    """
+    path = systemd_directory(variable)
+    if path is None or path.name == node:
+        return path
+    return path / node

@@ -7,7 +7,6 @@ Its CA signs nothing else and never expires. The CA is stored in the data direct
 from __future__ import annotations
 
 import ipaddress
-import os
 import re
 import shutil
 import socket
@@ -17,7 +16,7 @@ from pathlib import Path
 
 import msgspec
 
-from raftd.config import authority
+from raftd.config import authority, places
 from raftd.config.credentials import CredentialsError
 from raftd.storage import document
 from raftd.storage.errors import DirectoryDamaged, StorageError, storage_errors
@@ -83,10 +82,10 @@ class OwnCertificate:
             self._issue(hosts, self._path.parent)
         except FAILURES:
             # The node must start on a full disk. systemd's runtime directory is in memory.
-            runtime_directory = os.environ.get("RUNTIME_DIRECTORY", "").partition(":")[0]
-            if not runtime_directory:
+            runtime_directory = places.systemd_directory("RUNTIME_DIRECTORY")
+            if runtime_directory is None:
                 raise
-            self._issue(hosts, Path(runtime_directory))
+            self._issue(hosts, runtime_directory)
         self._hosts = hosts
         self._made = now
         return True
