@@ -103,9 +103,9 @@ class Voter:
         if request.action == "renew":
             renewed_at = now + _GRACE if request.grace else now
             self._renew({*ids} - lost.keys(), renewed_at)
-        elif request.action != "list":
+        elif request.action in {"ask", "refuse"}:
             response = self._with_ages(response, request, now)
-        elif not self._has_started:
+        elif request.action == "list" and not self._has_started:
             response = replace(response, starting_incarnation=self._core.disk.identity.incarnation)
         return Future.done(response)
 
