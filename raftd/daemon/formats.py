@@ -7,6 +7,7 @@ from pathlib import Path
 
 import msgspec
 
+from raftd.daemon import reserve
 from raftd.state_machine import database
 from raftd.state_machine.features import NotSupported
 from raftd.state_machine.formats import FIRST_RELEASE
@@ -18,14 +19,14 @@ from raftd.storage.files import REAL_FILES
 
 
 def prepare(path: Path, name: str) -> None:
-    """Refuse a state or snapshot of an unknown format before anything changes, and migrate what an
+    """Refuse a state or snapshot of an unknown format before any data changes, and migrate what an
     earlier release has left. Raises NotSupported, Diverged, and what `Disk.open` does."""
     with (
         storage_errors("open", path, raise_disk_full=True),
         closing(Directory(REAL_FILES, path)) as directory,
     ):
         document = directory.load(name)
-        state = database.format_of(path / "state" / "kv.db", KeyValueTables())
+        state = _format_of_state(path)
         if document is None or document.lost is not None:
             return
         snapshot = _format_of_snapshot(directory.snapshots)
@@ -35,6 +36,14 @@ def prepare(path: Path, name: str) -> None:
         from raftd.offline.migration import migrate  # noqa: PLC0415 - once for each directory
 
         migrate(path)
+
+
+def _format_of_state(data_dir: Path) -> int | None:
+    file = data_dir / "state" / "kv.db"
+    # Even a reader rebuilds the index of the write-ahead log, which needs space.
+    if database.has_log(file) and reserve.is_needed(data_dir):
+        reserve.shrink(data_dir, reserve.NODE_ID_BYTES)
+    return database.format_of(file, KeyValueTables())
 
 
 def _format_of_snapshot(directory: Path) -> int | None:

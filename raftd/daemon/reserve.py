@@ -3,7 +3,9 @@
 A start needs space for two steps:
 
 1. SQLite creates its write-ahead log and the log's index, which it deletes when the state is
-   closed. If they still exist, it copies the log into the database, which can take all free space.
+   closed. If they still exist, it rebuilds the index, and copies the log into the database if that
+   appears to fit. The index is memory-mapped, and has holes if the file system's blocks are smaller
+   than 4 KiB. A lack of space then causes SIGBUS instead of an error.
 2. The node writes its new incarnation to `node-id`.
 
 A running node keeps part of the reserve, because the disk may be full when it stops or crashes.
@@ -12,6 +14,7 @@ A running node keeps part of the reserve, because the disk may be full when it s
 from __future__ import annotations
 
 import os
+import shutil
 from contextlib import suppress
 from pathlib import Path
 
@@ -29,6 +32,11 @@ def keep(data_dir: Path, size_bytes: int) -> None:
     with suppress(OSError), (data_dir / _FILE).open("ab", buffering=0) as file:
         for _ in range(file.tell(), size_bytes, _PAGE_BYTES):
             file.write(os.urandom(_PAGE_BYTES))  # A compressing file system would not store zeros.
+
+
+def is_needed(data_dir: Path) -> bool:
+    """Return whether the free space alone may be too small for a start. Raises OSError."""
+    return shutil.disk_usage(data_dir / "state").free < STOPPED_BYTES
 
 
 def shrink(data_dir: Path, size_bytes: int) -> None:

@@ -19,6 +19,7 @@ import contextlib
 import errno
 import logging
 import os
+import shutil
 import sqlite3
 from collections.abc import Callable
 from pathlib import Path
@@ -45,6 +46,8 @@ PAGE_BYTES = 2048
 """A put writes whole pages to the write-ahead log. Smaller ones make large values slower."""
 _WAL_LIMIT = 64 << 20
 _CACHE_KIB = 8 << 10
+_METADATA_BYTES = 64 << 10
+"""An allowance for the blocks that the file system itself needs when a file grows."""
 _BUSY_TIMEOUT = 0.1
 """Seconds to wait for another process's lock. It is short because the event loop may block here."""
 
@@ -300,6 +303,8 @@ def _open_existing(path: Path, tables: Tables, durable: bool) -> sqlite3.Connect
 def _empty_wal(connection: sqlite3.Connection, path: Path) -> bool:
     """Copy the write-ahead log into the file. Return False if the disk has no space for that.
     SQLite then reads the missing pages from the log until a later checkpoint succeeds."""
+    if not _has_space_for_checkpoint(connection, path):
+        return False
     try:
         _pragma(connection, "wal_checkpoint(TRUNCATE)")
     except sqlite3.Error as error:
@@ -307,6 +312,17 @@ def _empty_wal(connection: sqlite3.Connection, path: Path) -> bool:
             raise
         return False
     return True
+
+
+def _has_space_for_checkpoint(connection: sqlite3.Connection, path: Path) -> bool:
+    """Return whether the file can grow to its full size. A checkpoint that fails halfway keeps all
+    free space, including what the node has reserved for its starts, and frees none of the log."""
+    page_bytes = int(_pragma(connection, "page_size") or 0)
+    pages = int(_pragma(connection, "page_count") or 0)
+    growth_bytes = pages * page_bytes - path.stat().st_size
+    if growth_bytes < page_bytes:  # If a part of a page is missing, `_check_size` must see that.
+        return True
+    return growth_bytes + _METADATA_BYTES <= shutil.disk_usage(path).free
 
 
 def check_ends(connection: sqlite3.Connection, path: Path, format_: int) -> None:

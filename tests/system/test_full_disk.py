@@ -8,13 +8,14 @@ from random import Random
 
 import pytest
 
+from raftd.daemon import reserve
 from tests.support.daemons.client import CallError, NoAnswer
 from tests.support.daemons.cluster import Cluster, free_port
 from tests.support.daemons.load import Load, assert_linearizable, read_back
 from tests.support.daemons.node import Node
 from tests.support.history import Recorder
 from tests.support.waiting import wait_until
-from tests.system.small_disk import LIMITS, fill, mounted
+from tests.system.small_disk import LIMITS, PAGE_BYTES, fill, mounted
 
 KEYS = [f"key{number}" for number in range(4)]
 
@@ -101,6 +102,7 @@ def test_a_node_restarts_although_its_disk_filled_up_while_it_ran(
         for number in range(3):
             random.choice([node.stop, node.kill])()
             _start_on_a_full_disk(node, f"filler{number}")
+            _assert_reserve_is_left(node)
         (node.data / "filler").unlink()
         cluster.wait_until_writable(node, "b", "2")
         with node.client() as client:
@@ -108,8 +110,38 @@ def test_a_node_restarts_although_its_disk_filled_up_while_it_ran(
         assert "corrupt" not in node.log
 
 
+@pytest.mark.parametrize("free_kib", [0, 12, 24])
+def test_a_node_starts_although_the_free_space_is_too_small_for_sqlites_index(free_kib):
+    """This small file system has blocks of 1 KiB, so SQLite maps an index with holes."""
+    with Cluster(1, limits=LIMITS) as cluster:
+        (node,) = cluster
+        cluster.belongings.enter_context(mounted("ext4", node.data, 24))
+        cluster.start().wait_until_writable(node, "a", "1")
+        node.kill()
+        (node.data / "state/kv.db-shm").unlink()
+        spare = node.data / "spare"
+        spare.write_bytes(bytes(free_kib << 10))
+        fill(node.data / "filler")
+        spare.unlink()
+        _start_without_space(node)
+        (node.data / "filler").unlink()
+        cluster.wait_until_writable(node, "b", "2")
+        with node.client() as client:
+            assert client.get("a") == "1"
+
+
+def _assert_reserve_is_left(node: Node) -> None:
+    """The file system may have taken a few blocks for its own records."""
+    size_bytes = (node.data / "state/reserve").stat().st_size
+    assert size_bytes >= reserve.RUNNING_BYTES - 8 * PAGE_BYTES
+
+
 def _start_on_a_full_disk(node: Node, filler: str) -> None:
     fill(node.data / filler)
+    _start_without_space(node)
+
+
+def _start_without_space(node: Node) -> None:
     node.start()
     wait_until(lambda: not node.running or node.status(), "it starts, or does not")
     assert node.running, node.log_of_this_life
