@@ -12,6 +12,7 @@ by existing: the test knows that it holds a lease, whatever the node believes.
 
 import _io
 import fcntl
+import gc
 import inspect
 import os
 import sqlite3
@@ -132,7 +133,18 @@ def _follow_switch():
         time.sleep(0.05)
 
 
+def _prevent_garbage_collection():
+    """Switch off automatic and explicit collections, which the profile hook makes unsafe.
+
+    If Debian 12's Python 3.11.2 resumes a generator or coroutine under a profile hook, a collection
+    can follow stale pointers on its stack and crash the process. Python 3.11.3 fixes this:
+    https://github.com/python/cpython/issues/101975"""
+    gc.disable()
+    gc.collect = lambda: 0
+
+
 def install():
+    _prevent_garbage_collection()
     for module in (os, fcntl):
         for name, function in inspect.getmembers(module, inspect.isbuiltin):
             first = (function.__text_signature__ or "").replace("=", ",").strip("()").split(",")
