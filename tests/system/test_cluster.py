@@ -86,18 +86,15 @@ def test_follower_far_behind_catches_up_by_a_snapshot(append_bytes: int) -> None
         leader = cluster.wait_for_leader()
         follower = cluster.others(leader)[0]
         cluster.wait_until_converged()
-        behind = _member(follower, follower.name)["last_index"]
-        assert isinstance(behind, int)
+        first_missed = follower.log_indexes().stop
         follower.kill()
         with leader.client() as client:
             for number in range(90):
                 client.put(f"key{number % 7}", f"{number} " + "x" * 30_000)
-        wait_until(
-            lambda: _first_index(leader) > behind + 1, "the log is cut off behind a snapshot"
-        )
+        leader.wait_for_compaction(first_missed)
         follower.start()
         assert_same_state(cluster)
-        assert _first_index(follower) > behind + 1
+        assert follower.log_indexes().start > first_missed
         follower.kill()
         cluster.start()
         cluster.wait_until_writable(follower, "key1", "new")
@@ -245,12 +242,6 @@ def test_calls_without_a_quorum_fail_with_a_clear_error() -> None:
             assert client.get("a", stale=True) == "1"
         cluster.start()
         assert read_back(leader, ["a"], Recorder()) == {"a": "1"}
-
-
-def _first_index(node: Node) -> int:
-    index = _member(node, node.name)["first_index"]
-    assert isinstance(index, int)
-    return index
 
 
 def _member(node: Node, name: str) -> dict[str, object]:

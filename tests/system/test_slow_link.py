@@ -28,21 +28,25 @@ def test_a_snapshot_arrives_and_so_does_every_heartbeat() -> None:
         "entry_bytes": 200_000,
     }
     with partitionable_cluster(**STEADY, limits=limits) as (cluster, network):
-        last = catch_up(cluster, network, [150_000] * 10, ready="the log now begins at")
+        last = catch_up(cluster, network, [150_000] * 10, compact=True)
         assert "is installing a snapshot" in last
 
 
-def catch_up(cluster: Cluster, network: Network, sizes: list[int], ready: str = "") -> str:
-    """A follower gets missing values of these sizes over the slow link, after the others' logs have
-    said `ready`. Returns the follower's log."""
+def catch_up(cluster: Cluster, network: Network, sizes: list[int], *, compact: bool = False) -> str:
+    """A follower gets missing values of these sizes over the slow link. With `compact`, the others
+    first discard the entries that it needs. Returns the follower's log."""
     leader = cluster.wait_for_leader()
     behind = cluster.others(leader)[0]
     behind.stop()
+    first_missed = leader.log_indexes().stop
     with leader.client() as client:
         for number, size in enumerate(sizes):
             client.put(f"key{number % 4}", "x" * size)
-    for node in cluster.running:
-        node.wait_for_log(ready)
+    if compact:
+        for node in cluster.running:
+            with node.client() as client:
+                client.call("Snapshots.Take")
+            node.wait_for_compaction(first_missed)
     with undisturbed(cluster):
         network.slow_down(behind.name, KBIT)
         behind.start()

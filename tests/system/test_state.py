@@ -16,11 +16,6 @@ from tests.support.waiting import wait_until
 from tests.system.filling import fill
 
 
-def _first_index(node: Node) -> int:
-    members = (node.status() or {}).get("members", [])
-    return max((each.get("first_index") or 0 for each in members), default=0)
-
-
 def problem(node: Node) -> str:
     status = node.status()
     own = [each for each in (status or {}).get("members", []) if each["name"] == node.name]
@@ -96,11 +91,13 @@ def test_a_node_that_is_far_behind_catches_up_by_a_snapshot() -> None:
         fill(leader, 3, prefix="first")
         cluster.wait_until_converged()
         behind.kill()
+        first_missed = leader.log_indexes().stop
         fill(leader, 150, size=100_000)
-        wait_until(lambda: _first_index(leader) > 10, "the log begins later")
+        for node in cluster.running:
+            node.wait_for_compaction(first_missed)
         behind.start()
         cluster.wait_until_converged()
-        assert "snapshot" in behind.log_of_this_life
+        assert "is installing a snapshot" in behind.log_of_this_life
 
 
 def test_a_node_exits_cleanly_while_it_takes_a_snapshot() -> None:

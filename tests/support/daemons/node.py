@@ -186,6 +186,19 @@ class Node:
 
         return wait_until(answers, f"{self.name} answers")
 
+    def log_indexes(self) -> range:
+        """Return the indexes of the entries in its Raft log."""
+        members = self.wait_until_up()["members"]
+        own = next(member for member in members if member["name"] == self.name)
+        return range(own["first_index"], own["last_index"] + 1)
+
+    def wait_for_compaction(self, index: int) -> None:
+        """Wait until a follower that needs entry `index` can only get a snapshot from this node.
+
+        A snapshot does not imply this, because a leader keeps the entries for a follower that has
+        responded recently."""
+        wait_until(lambda: self.log_indexes().start > index, f"{self.name} discards entry {index}")
+
 
 def tcp_ports(pid: int) -> set[int]:
     """The ports on which this process listens (proc_pid_fd(5), proc_net(5))."""
