@@ -10,7 +10,6 @@ import pytest
 from tests.support.daemons.client import CallError, decode, encode
 from tests.support.daemons.cluster import Cluster
 from tests.support.daemons.load import Load, assert_linearizable, assert_same_state, read_back
-from tests.support.daemons.node import Node
 from tests.support.history import Recorder
 from tests.support.waiting import wait_until
 
@@ -169,7 +168,7 @@ def test_the_others_continue_while_a_follower_is_frozen() -> None:
         follower.pause()
         try:
             wait_until(
-                lambda: not _member(leader, follower.name)["reachable"],
+                lambda: not leader.member(follower.name)["reachable"],
                 f"{leader.name} misses {follower.name}",
             )
             cluster.wait_until_writable(leader)
@@ -242,8 +241,3 @@ def test_calls_without_a_quorum_fail_with_a_clear_error() -> None:
             assert client.get("a", stale=True) == "1"
         cluster.start()
         assert read_back(leader, ["a"], Recorder()) == {"a": "1"}
-
-
-def _member(node: Node, name: str) -> dict[str, object]:
-    members = node.wait_until_up()["members"]
-    return next(each for each in members if each["name"] == name)

@@ -49,7 +49,7 @@ def test_an_encrypted_cluster_survives_its_leader_and_rejects_a_foreign_ca() -> 
             ),
             "both say why",
         )
-        assert _last_index(first) < _last_index(second)
+        assert first.log_indexes().stop < second.log_indexes().stop
         first.kill()
         shutil.rmtree(good)
         (first.directory / "good").rename(good)
@@ -62,12 +62,6 @@ def _problem(node: Node, name: str) -> object:
     """The problem that `node` reports for the member `name`."""
     members = node.wait_until_up()["members"]
     return next(each.get("problem") for each in members if each["name"] == name)
-
-
-def _last_index(node: Node) -> int:
-    """The last index of its own log."""
-    members = node.wait_until_up()["members"]
-    return int(next(each["last_index"] for each in members if each["name"] == node.name))
 
 
 def test_a_node_without_its_certificates_exits_with_the_reason() -> None:

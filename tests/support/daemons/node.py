@@ -186,10 +186,14 @@ class Node:
 
         return wait_until(answers, f"{self.name} answers")
 
+    def member(self, name: str) -> dict[str, Any]:
+        """Return what its status reports about the member `name`."""
+        members = self.wait_until_up()["members"]
+        return next(member for member in members if member["name"] == name)
+
     def log_indexes(self) -> range:
         """Return the indexes of the entries in its Raft log."""
-        members = self.wait_until_up()["members"]
-        own = next(member for member in members if member["name"] == self.name)
+        own = self.member(self.name)
         return range(own["first_index"], own["last_index"] + 1)
 
     def wait_for_compaction(self, index: int) -> None:
