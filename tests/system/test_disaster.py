@@ -112,8 +112,8 @@ def test_a_host_that_was_restored_with_another_first_index_is_refused(tmp_path: 
 
 def problem(asked: Node, about: Node) -> str:
     """What `raftctl status` shows as the problem of a member."""
-    members = asked.wait_until_up()["members"]
-    return next(str(each.get("problem")) for each in members if each["name"] == about.name)
+    member = asked.member(about.name)
+    return str(member.get("problem"))
 
 
 def test_a_corrupt_last_disk_is_repaired_and_then_recovered() -> None:

@@ -185,8 +185,7 @@ def test_a_member_moves_to_another_address() -> None:
 
 
 def _address_of(node: Node, name: str) -> str:
-    found = {each["name"]: each["address"] for each in node.wait_until_up()["members"]}
-    return str(found[name])
+    return str(node.member(name)["address"])
 
 
 def test_a_drained_node_does_not_lead_after_a_restart() -> None:

@@ -60,8 +60,7 @@ def test_an_encrypted_cluster_survives_its_leader_and_rejects_a_foreign_ca() -> 
 
 def _problem(node: Node, name: str) -> object:
     """The problem that `node` reports for the member `name`."""
-    members = node.wait_until_up()["members"]
-    return next(each.get("problem") for each in members if each["name"] == name)
+    return node.member(name).get("problem")
 
 
 def test_a_node_without_its_certificates_exits_with_the_reason() -> None:
