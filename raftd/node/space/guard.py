@@ -1,7 +1,8 @@
 """`SpaceGuard.screen` admits, delays or refuses commands before they are proposed.
 
 The leader decides, so that it does not matter at which node a put arrives. A leader of 0.6.0 does
-not decide. A follower whose own space is tight then decides for its own clients.
+not decide, so each follower then decides for its own clients. A follower finds that out by asking
+the leader once in each term.
 
 While there is ample room, a batch costs one addition, and the leader asks the voters once a second.
 An idle cluster sends no messages for this.
@@ -60,7 +61,8 @@ class SpaceGuard:
         self._resume_above = 0
         """The room that ordinary puts need. After a refusal it is more than what was left, so that
         puts do not alternate between success and failure."""
-        self._is_leader_unguarded = False
+        self._leader_decides: bool | None = None
+        """None on the leader, and on a follower until the leader has responded."""
         self._heard_at: dict[str, float] = {}
         self._asking: set[str] = set()
         self._hurry = trio.Event()
@@ -70,7 +72,7 @@ class SpaceGuard:
     def decides(self) -> bool:
         """Whether this node decides about puts."""
         is_current = self._term == self._state.current_term
-        return is_current and (self._state.role is LEADER or self._is_leader_unguarded)
+        return is_current and (self._state.role is LEADER or self._leader_decides is False)
 
     @property
     def is_refusing(self) -> bool:
@@ -96,7 +98,7 @@ class SpaceGuard:
         if spent_bytes < self._ample_until:
             ledger.spent_bytes = spent_bytes
             return ()
-        return self._screen_each(payloads) if self.decides else ()
+        return () if self._leader_decides else self._screen_each(payloads)
 
     def _screen_each(self, payloads: Sequence[bytes]) -> tuple[int, ...]:
         refused = []
@@ -135,7 +137,7 @@ class SpaceGuard:
         self._term = state.current_term
         self.ledger = Ledger(state.log.last_index, MAX_COST_PER_BYTE * self._unmeasured_bytes())
         self._resume_above = 0
-        self._is_leader_unguarded = False
+        self._leader_decides = None
         self._heard_at = {}
         for name in state.configuration.members:
             self.ledger.guess(name, self._gauge.room)
@@ -175,6 +177,7 @@ class SpaceGuard:
         return ReportResponse(b"", room=await self._gauge.measure())
 
     async def run(self) -> None:
+        await self._gauge.measure()  # for the first guesses about the other voters
         measured_index = -1
         while True:
             last_index = self._state.log.last_index
@@ -197,13 +200,11 @@ class SpaceGuard:
         state = self._state
         if self._term != state.current_term:
             self._begin_term()
-        if not self._is_tight_here:
-            self._is_leader_unguarded = False
         self.ledger.mark(state.log.last_index)
         names = [state.name]
-        if state.role is LEADER or self._is_leader_unguarded:
+        if self.decides:
             names += [name for name in state.peers if state.configuration.is_voter(name)]
-        elif self._is_tight_here and state.leader is not None:
+        elif self._leader_decides is None and state.leader is not None:
             names.append(state.leader)
         for name in names:
             if name not in self._asking:
@@ -229,7 +230,8 @@ class SpaceGuard:
         response = await self._peers.call(name, ReportRequest(room=True), TIMEOUT_S)
         if not isinstance(response, ReportResponse):
             return None
-        if name == self._state.leader:
+        if name == self._state.leader and self._leader_decides is None:
             # 0.6.0 ignores the question, and sends its ordinary report.
-            self._is_leader_unguarded = bool(response.report)
+            self._leader_decides = not response.report
+            self._hurry.set()
         return response.room
