@@ -17,6 +17,7 @@ from raftd.state_machine.kv.commands import DeletePrefix, Put, Txn
 from tests.raftd.node.cluster import running
 
 MIB = 1 << 20
+SMALL, LARGE = 2 * MIB, 1000 * MIB
 SEGMENT_BYTES = 128 << 10
 
 
@@ -67,6 +68,15 @@ async def small_disks(directory, *sizes, **options):
         await cluster.leader()
         yield cluster
         assert [host.error for host in cluster.hosts.values() if host.error] == []
+
+
+@asynccontextmanager
+async def led_by_n1(directory, *sizes):
+    """Like `small_disks`, but the host with the first disk is the leader."""
+    async with small_disks(directory, *sizes, priorities={"n1": 2}) as cluster:
+        while (leader := await cluster.leader()).name != "n1":
+            await leader.node.transfer_leadership("n1", timeout=5)
+        yield cluster
 
 
 async def do(host, command):

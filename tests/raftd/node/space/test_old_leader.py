@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import asynccontextmanager
 from random import Random
 
 import pytest
@@ -13,10 +12,20 @@ from raftd.scheduler.future import Future
 from raftd.state_machine.kv.commands import Put
 from raftd.wire.client_messages import ReportResponse
 from tests.raftd.node.cluster import until
-from tests.raftd.node.space.disks import MIB, accepts_puts, delete_all, do, fill, small_disks
+from tests.raftd.node.space.disks import (
+    LARGE,
+    MIB,
+    SMALL,
+    accepts_puts,
+    delete_all,
+    do,
+    fill,
+    led_by_n1,
+)
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
-SMALL, LARGE = 2 * MIB, 1000 * MIB
+OLD = None
+"""The disk size of a node of 0.6.0, which has no meter."""
 
 
 @pytest.fixture(autouse=True)
@@ -30,20 +39,12 @@ def nodes_without_a_meter_are_old(monkeypatch):
     monkeypatch.setattr(SpaceGuard, "handle_report", handle_report)
 
 
-@asynccontextmanager
-async def led_by_old_n1(directory, *follower_sizes):
-    async with small_disks(directory, None, *follower_sizes, priorities={"n1": 2}) as cluster:
-        while (leader := await cluster.leader()).name != "n1":
-            await leader.node.transfer_leadership("n1", timeout=5)
-        yield cluster
-
-
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 8))]
 )
 async def test_a_burst_through_a_follower_stops_at_the_reserve(tmp_path, seed):
     rng = Random(seed)
-    async with led_by_old_n1(tmp_path, SMALL, SMALL) as cluster:
+    async with led_by_n1(tmp_path, OLD, SMALL, SMALL) as cluster:
         follower = cluster["n2"]
         await trio.sleep(rng.choice((0, rng.uniform(0, 3))))
         if seed % 2:
@@ -59,7 +60,7 @@ async def test_a_burst_through_a_follower_stops_at_the_reserve(tmp_path, seed):
 
 
 async def test_a_short_follower_accepts_puts_while_a_majority_has_room(tmp_path):
-    async with led_by_old_n1(tmp_path, MIB, LARGE) as cluster:
+    async with led_by_n1(tmp_path, OLD, MIB, LARGE) as cluster:
         for number in range(20):
             assert await do(cluster["n2"], Put(b"junk/%d" % number, bytes(20_000)))
         await trio.sleep(2)

@@ -17,18 +17,20 @@ from raftd.state_machine.kv.locks import key_of
 from tests.raftd.api.callers import REMOTE, ROOT
 from tests.raftd.api.findings import found
 from tests.raftd.node.space.disks import (
+    LARGE,
     MIB,
+    SMALL,
     accepts_puts,
     delete_all,
     do,
     fill,
+    led_by_n1,
     small_disks,
     until_puts_resume,
 )
 from tests.support import suggested_commands
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
-SMALL, LARGE = 2 * MIB, 1000 * MIB
 FULL = ("store-full", "cluster")
 
 
@@ -139,9 +141,8 @@ async def test_a_small_store_accepts_puts_on_a_disk_that_something_else_fills(tm
 
 @pytest.mark.parametrize("others", [LARGE, None], ids=["large", "unknown"])
 async def test_one_short_host_stops_nobody_even_as_the_leader(tmp_path, others):
-    async with small_disks(tmp_path, MIB, others, others, priorities={"n1": 2}) as cluster:
-        while (leader := await cluster.leader()).name != "n1":
-            await leader.node.transfer_leadership("n1", timeout=5)
+    async with led_by_n1(tmp_path, MIB, others, others) as cluster:
+        leader = cluster["n1"]
         for number in range(10):
             assert await do(leader, Put(b"junk/%d" % number, bytes(20_000)))
         await trio.sleep(2)
@@ -153,9 +154,8 @@ async def test_one_short_host_stops_nobody_even_as_the_leader(tmp_path, others):
 
 @pytest.mark.long
 async def test_a_leader_with_room_refuses_if_the_others_have_none(tmp_path):
-    async with small_disks(tmp_path, LARGE, SMALL, SMALL, priorities={"n1": 2}) as cluster:
-        while (leader := await cluster.leader()).name != "n1":
-            await leader.node.transfer_leadership("n1", timeout=5)
+    async with led_by_n1(tmp_path, LARGE, SMALL, SMALL) as cluster:
+        leader = cluster["n1"]
         await fill(leader)
         assert cluster.meters["n2"].least_free_bytes > 0
         await cluster.crash("n3")
