@@ -120,6 +120,11 @@ class Report(NamedTuple):
     """How long before this report the set was last seen in service, if it has stopped since."""
     stop_age_ms: int = 0
     """How long before this report the set was first seen out of service."""
+    preflight: str = ""
+    """The state of a standby's preflight command, with the values of `check`. Empty if there is no
+    such command, on the holder, and for 0.6.0 and earlier. No agent acts on another's result."""
+    preflight_failure: str = ""
+    """The exit status or timeout with which the last run of the preflight command has failed."""
 
     @property
     def control_of(self) -> dict[str, str]:

@@ -43,6 +43,8 @@ class Effect(Flag):
     REFUSES_RESTART = auto()
     """The node of a blocked host would not come back, so its restart fails."""
     REFUSES_BOTH = REFUSES_REBOOT | REFUSES_RESTART
+    REFUSES_SWITCHOVER = auto()
+    """A service of a blocked host would not start elsewhere, so the host's reboot fails."""
     FAILS_STRICT_DRAIN = auto()
     """A blocked host is needed even after its services have moved."""
     POSTPONES_OTHER_RESTARTS = auto()
@@ -130,6 +132,9 @@ CODES = {
     "service-no-standby": Kind(Subject.UNIT, WARNING, Blocks.INVOLVED_HOSTS),
     "service-local-data": Kind(Subject.UNIT, WARNING),
     "standby-broken": Kind(Subject.UNIT, WARNING),
+    "preflight-failed": Kind(
+        Subject.UNIT, WARNING, Blocks.INVOLVED_HOSTS, Effect.REFUSES_SWITCHOVER
+    ),
     "standby-differs": Kind(Subject.UNIT, WARNING),
     "service-setup": Kind(Subject.UNIT, WARNING),
     "unit-not-enabled": Kind(Subject.MEMBER, WARNING, Blocks.INVOLVED_HOSTS, Effect.REFUSES_REBOOT),

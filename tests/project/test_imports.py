@@ -39,7 +39,7 @@ def test_a_running_daemon_imports_no_further_modules() -> None:
         r"^[ \t]+((?:import|from) (?:raftd|trio|pynng|msgspec)\b[^#\n]*[^#\s])", re.MULTILINE
     )
     at_start = {"daemon/run.py", "daemon/formats.py", "ha/disk/main.py", "ha/fence/main.py"}
-    at_start.add("__main__.py")
+    at_start |= {"ha/agent/main.py", "__main__.py"}
     for file in (REPOSITORY / "raftd").rglob("*.py"):
         name = str(file.relative_to(REPOSITORY / "raftd"))
         if file.parent.name not in {"cli", "setup", "offline"} and name not in at_start:

@@ -15,7 +15,7 @@ import time
 from contextlib import suppress
 from shlex import quote
 
-from raftctl.diagnosis.lost_units import LostUnits
+from raftctl.diagnosis.switchover_warnings import SwitchoverWarnings
 from raftd.client import calls
 from raftd.client.values import Compare, Delete, Put, Txn
 from raftd.ha.base.exit_codes import ExitCode
@@ -148,9 +148,10 @@ def _ask(session: Session, node: str, answering: set[str]) -> list[str]:
             continue
         if target.works and target.node in answering and target.node not in cluster.drained:
             targets[unit] = target.node
-    lost = LostUnits(session, cluster.units)
+    warnings = SwitchoverWarnings(session, cluster.units)
     for unit, name in targets.items():
-        lost.warn(unit, node, name)
+        warnings.warn_about_preflight(unit, name)
+        warnings.warn_about_lost_units(unit, node, name)
         survey.do(session, calls.txn(Txn([], [Put(f"{MOVES}{unit}", name)])))
     return list(targets)
 

@@ -11,7 +11,7 @@ import click
 from raftctl.commands.ha import drain_strict
 from raftctl.commands.ha.eviction import HELD, NO_STANDBY, Eviction
 from raftctl.diagnosis.contact import Contact
-from raftctl.diagnosis.lost_units import LostUnits
+from raftctl.diagnosis.switchover_warnings import SwitchoverWarnings
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.completion import complete_members
 from raftctl.parsing.options import Command, pass_session
@@ -58,7 +58,8 @@ def drain(session: CommandSession, name: str | None, force: bool, strict: bool) 
     By default, the command succeeds even if a service cannot move. With --strict, the exit status
     is 6 if a service stays on the node, if it does not run or fails its health check on its new
     host, or if the quorum or a replicated disk needs the node. The node stays drained, so you can
-    fix the cause and repeat the command.
+    fix the cause and repeat the command. However, if a service works on the node and its preflight
+    command fails on all standbys, --strict refuses before it drains the node or moves anything.
 
     If the node is running but the leader cannot reach it, the command closes the leases of its
     services, which makes the node's host stop them. It refuses, with exit status 6, if one of these
@@ -79,15 +80,18 @@ def run_drain(
     before: dict[str, list[Candidate]] = {}
     with suppress(Failure):  # a service may already have moved when the node responds
         before = survey.units(session, stale=True)
-    lost = LostUnits(session, before)
+    if strict:
+        drain_strict.check_preflights(session, name, before)
+    warnings = SwitchoverWarnings(session, before)
     who, eviction = _drain_node(session, name, before, force=force)
+    _warn_about_standbys(warnings, who, before)
     if not for_reboot:
         turns.keep_drained(session, who)
     if not session.json:
         session.printer.lines([clean(_describe_leadership(session, who))])
     units = _move_units(session, who, before, eviction)
     for unit, holder in units:
-        lost.warn(unit, who, holder.node)
+        warnings.warn_about_lost_units(unit, who, holder.node)
     reasons: list[str] = []
     if strict:
         reasons, units, _ = drain_strict.wait(session, who, dict(units))
@@ -109,6 +113,16 @@ def run_drain(
         raise Failure(f"{message}. {remedy}", ExitCode.REFUSED)
     if strict and not session.json:
         session.printer.lines([clean(f"{who} is safe to stop")])
+
+
+def _warn_about_standbys(
+    warnings: SwitchoverWarnings, who: str, before: dict[str, list[Candidate]]
+) -> None:
+    """Warn about each standby that may get a service of `who`, but fails its preflight command."""
+    for unit, (holder, *standbys) in before.items():
+        if holder.node == who and not holder.status.is_held:
+            for standby in standbys:
+                warnings.warn_about_preflight(unit, standby.node)
 
 
 def _describe_leadership(session: CommandSession, who: str) -> str:

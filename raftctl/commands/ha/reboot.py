@@ -69,7 +69,8 @@ def reboot(
 
     Hosts reboot one at a time. The command waits for this host's turn, drains the node as `raftctl
     drain` does, and reboots the host. It refuses with status 6 if the cluster would lose its
-    quorum, if the node would not come back, or if one of raftd's running units is not enabled.
+    quorum, if the node would not come back, or if one of raftd's running units is not enabled. It
+    also refuses if a service works on this host, but its preflight command fails on all standbys.
 
     The command also waits for dpkg, jobs of `raftctl once` and shutdown inhibitors. It waits while
     a service on this host is in maintenance mode or has no working standby, and while this host has

@@ -25,7 +25,7 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.session import fetch_status
-from raftd.ha.provision import adding, conflicts, effects, existing, own_files, request
+from raftd.ha.provision import adding, conflicts, effects, existing, own_files, request, trials
 from raftd.ha.provision.plan import Plan, agent_unit, make
 from raftd.ha.provision.request import Request
 from raftd.ha.systemd.unit import ip_of
@@ -35,9 +35,12 @@ from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 
 _PAUSE_S = 10
+_WITHOUT_SETTING = ("address", "disk", "remove_address", "no_check", "no_preflight", "no_notify")
+"""The options of `set` that change something, and are not in `request.OPTIONS`."""
 _EXAMPLES = """
 raftctl units add 192.0.2.10/24 --check http://localhost/
 raftctl units add nginx --address 192.0.2.10/24 --ttl 3s
+raftctl units add nginx --check http://localhost/ --preflight 'nginx -t'
 raftctl units add postgresql --disk shop --address 192.0.2.10/24
 raftctl units add 192.0.2.10/24 2001:db8::10/64 --name web
 """
@@ -77,6 +80,12 @@ _OPTIONS = (
     ),
     click.option(
         "--check-grace", "grace", metavar="TIME", help="Allow a start this long to pass the check."
+    ),
+    click.option(
+        "--preflight",
+        metavar="COMMAND",
+        help="Test each standby with a shell command, which must work without the set's disks and"
+        " addresses. A failure is only a warning.",
     ),
     click.option(
         "--exclusive/--no-exclusive",
@@ -159,6 +168,7 @@ def add(session: CommandSession, /, **given: Any) -> None:
     help="Stop and remove this floating address. Can be repeated.",
 )
 @click.option("--no-check", is_flag=True, help="Remove the health check.")
+@click.option("--no-preflight", is_flag=True, help="Remove the preflight command.")
 @click.option("--no-notify", is_flag=True, help="Remove the notify command.")
 @_shared_options
 @pass_session
@@ -172,9 +182,7 @@ def set_(session: CommandSession, /, unit: str, **given: Any) -> None:
     The exit status is 5 if UNIT is not set up on this host. It is 6 if the change is refused, for
     example because it contradicts a file that you edited. A refusal changes nothing.
     """
-    is_named = any(
-        given[each] for each in ("address", "disk", "remove_address", "no_check", "no_notify")
-    )
+    is_named = any(given[option] for option in _WITHOUT_SETTING)
     added = request.address_units(given["address"], given["interface"])
     if not is_named and all(given[each] is None for each in request.OPTIONS):
         raise click.UsageError("Specify what to change, as in --ttl 5s.")
@@ -196,12 +204,14 @@ def _change(
     node, force, dry_run = status["node"], given["force"], given["dry_run"]
     if given["disk"]:
         asked = request.with_disks(asked, given["disk"], below(session, DISKS))
+    graph = adding.current_graph(asked.unit, may_reload=not dry_run)
+    plan = make(asked, graph)
+    preflight_failure = trials.try_preflight(plan)  # first, because it can take long
     queue = survey.units(session).get(asked.unit, [])
-    plan = make(asked, graph := adding.current_graph(asked.unit, may_reload=not dry_run))
     if plan.changes:
         conflicts.check(session, status, plan, probes=not force)
     is_standby = bool(queue) and queue[0].node != node
-    failure = adding.try_check(plan)
+    failure = trials.try_check(plan)
     if not force:
         effects.prevent_outage(plan, None if is_standby else failure)
     # A standby is about to stop its service. With a mount, the next start may use other data.
@@ -219,13 +229,14 @@ def _change(
     if settles := plan.changes and not dry_run and can_queue:
         queue = adding.settle(session, plan, node)
         is_syncing = adding.is_syncing(plan)
-        failure = adding.try_check(plan) if failure is None else failure
+        failure = trials.try_check(plan) if failure is None else failure
     held = adding.holders_data(session, plan, queue[0], node) if queue else []
-    found = units_report.result(plan, queue, failure)
+    found = units_report.result(plan, queue, failure, preflight_failure)
     found |= {"dry_run": dry_run, "local_data": held or data, "differences": differences}
     found |= {"dropped": effects.dropped(plan), "stopped": [ip_of(n) or n for n in stopped]}
     warnings += units_report.about_hosts(plan, queue, status)
     warnings += units_report.about_settings(plan, found)
+    warnings += units_report.about_preflight(preflight_failure)
     if held or data:
         warnings.append(local_data_advice(held or data, queue[0].node if held else node))
     lease_warnings = []

@@ -8,7 +8,7 @@ import click
 
 from raftctl.commands.ha import units_prefer
 from raftctl.commands.ha.eviction import HELD, Eviction
-from raftctl.diagnosis.lost_units import LostUnits
+from raftctl.diagnosis.switchover_warnings import SwitchoverWarnings
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.completion import complete_members, complete_units
 from raftctl.parsing.options import Command, pass_session
@@ -36,7 +36,8 @@ def move(session: CommandSession, unit: str, member: str) -> None:
     """Move UNIT to NODE (planned switchover).
 
     The current holder stops UNIT before NODE starts it. The command waits until UNIT is running on
-    NODE. It is not an error if UNIT already runs there.
+    NODE. It is not an error if UNIT already runs there. If UNIT's preflight command fails on NODE,
+    the command prints a warning, but still moves UNIT.
 
     A move suspends automatic failback to a preferred host; see `raftctl units prefer`.
 
@@ -53,7 +54,9 @@ def move(session: CommandSession, unit: str, member: str) -> None:
             refuse(f"the leader cannot reach {node}, so {name} stays on {before}: {_DOCTOR}")
         eviction.plan(found, [name])
         _check_eviction(eviction, name, before, node)
-        LostUnits(session, found.units).warn(name, before, node)
+        warnings = SwitchoverWarnings(session, found.units)
+        warnings.warn_about_preflight(name, node)
+        warnings.warn_about_lost_units(name, before, node)
     if (preference := found.preference(name)).returns:
         units_prefer.suspend_return(session, name, preference)
     if before != node:

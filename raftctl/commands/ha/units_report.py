@@ -42,16 +42,16 @@ def report(
     session.printer.lines(text.clean(f"{label:<{width}}  {line}") for label, line in rows if line)
 
 
-def result(plan: Plan, queue: Sequence[Candidate], failure: str | None) -> dict[str, Any]:
+def result(
+    plan: Plan, queue: Sequence[Candidate], failure: str | None, preflight_failure: str | None
+) -> dict[str, Any]:
     """Return the JSON object that describes the changes of `plan`, and the set afterwards.
 
-    `failure` is why the health check fails, "" if it passes, and None if it was not run."""
+    `failure` is why the health check fails, "" if it passes, and None if it was not run.
+    `preflight_failure` is the same for the preflight command."""
     margins = plan.settings.margins_for(plan.names)
     enabled = [agent_unit(plan.unit)] if plan.enables_agent or plan.starts_agent else []
     hosts = [{"node": candidate.node, "state": candidate.state} for candidate in queue]
-    check = None
-    if failure is not None:
-        check = {"passes": not failure, "failure": failure or None}
     return {
         "unit": plan.unit,
         "changed": plan.changes,
@@ -66,8 +66,16 @@ def result(plan: Plan, queue: Sequence[Candidate], failure: str | None) -> dict[
         "hosts": hosts,
         "ttl_ms": round(margins.ttl_s * 1000),
         "failover_ms": round((margins.ttl_s * CLOCK_FACTOR + margins.tick_s / 2) * 1000),
-        "check": check,
+        "check": _trial(failure),
+        "preflight": _trial(preflight_failure),
     }
+
+
+def _trial(failure: str | None) -> dict[str, Any] | None:
+    """Return the JSON object for one run of a health check or a preflight command."""
+    if failure is None:
+        return None
+    return {"passes": not failure, "failure": failure or None}
 
 
 def facts(plan: Plan, found: Mapping[str, Any], *, is_pending: bool) -> Iterator[tuple[str, str]]:
@@ -80,6 +88,8 @@ def facts(plan: Plan, found: Mapping[str, Any], *, is_pending: bool) -> Iterator
         yield "Check", "passes on this host" if check["passes"] else f"fails: {check['failure']}"
     elif plan.settings.check is not None:
         yield "Check", "not tried, because only the agent's result would be meaningful"
+    if plan.settings.preflight:
+        yield "Preflight", _describe_preflight(found["preflight"])
     for index, each in enumerate(found["hosts"]):
         state = "starts" if index == 0 and each["state"] == Status.WAITS else each["state"]
         yield "Standby" if index else "Holder", f"{each['node']}: {state}"
@@ -89,6 +99,22 @@ def facts(plan: Plan, found: Mapping[str, Any], *, is_pending: bool) -> Iterator
     if is_pending:
         failover += ", once the holder uses these settings"
     yield "Failover", failover
+
+
+def _describe_preflight(trial: Mapping[str, Any] | None) -> str:
+    if trial is None:
+        return "not tried, because only the agent's result would be meaningful"
+    if trial["passes"]:
+        return "passes on this host; on standbys, it runs without the set's disks and addresses"
+    return f"fails: {trial['failure']}"
+
+
+def about_preflight(failure: str | None) -> Iterator[str]:
+    if failure:
+        yield (
+            f"the preflight command fails on this host ({failure}): run it as root to see why. It"
+            " must work without the set's disks and addresses"
+        )
 
 
 def about_hosts(plan: Plan, queue: Sequence[Candidate], status: Mapping[str, Any]) -> Iterator[str]:
@@ -175,7 +201,9 @@ def next_step(plan: Plan, outcome: Mapping[str, Any], status: Mapping[str, Any])
         return f"run {same} on {hosts}"
 
     name = ip_of(outcome["unit"]) or outcome["unit"].removesuffix(".service")
+    fails_preflight = outcome["preflight"] is not None and not outcome["preflight"]["passes"]
+    is_ready = plan.changes and not outcome["differences"] and not fails_preflight
     for standby in outcome["hosts"][1:]:
-        if standby["state"] == Status.WAITS and plan.changes and not outcome["differences"]:
+        if is_ready and standby["state"] == Status.WAITS:
             return f"test a switchover with `raftctl units move {quote(name)} {standby['node']}`"
     return "verify the setup with `raftctl doctor`"

@@ -30,7 +30,7 @@ from raftd.ha.systemd.unit_set import Graph
 from raftd.workloads import services
 from raftd.workloads.keys import SERVICES
 from raftd.workloads.preferences import Preference
-from raftd.workloads.services import Move
+from raftd.workloads.services import Candidate, Move
 
 _HEADS = (Column("UNIT"), Column("ROLE"), Column("ON THIS HOST"))
 
@@ -63,7 +63,7 @@ def show(session: CommandSession, unit: str) -> None:
             hints += Contact(session).hints(name, candidates[0].node)
         hints += failback.hints(name, cluster)
         found["preference"] = units_prefer.as_json(preference)
-        found["hosts"] = [{"node": each.node, "state": each.state} for each in candidates]
+        found["hosts"] = _hosts(session, name, list(candidates))
         if candidates and not candidates[0].status.is_held:
             lease = survey.leases(session).get(candidates[0].lease, {})
             found["holder_ttl_ms"] = lease.get("ttl_ms")
@@ -89,6 +89,31 @@ def show(session: CommandSession, unit: str) -> None:
     if (problem := refusal or silence) is not None:
         printer.flush()
         raise problem
+
+
+def _hosts(session: CommandSession, name: str, queue: list[Candidate]) -> list[dict[str, Any]]:
+    """Return the JSON object for each host in the queue. Raises Failure."""
+    reports = survey.reports(session, {name: queue})
+    hosts = []
+    for candidate in queue:
+        report = reports[name, candidate.node]
+        host = {
+            "node": candidate.node,
+            "state": candidate.state,
+            "preflight": report.preflight or None,
+            "preflight_failure": report.preflight_failure or None,
+        }
+        hosts.append(host)
+    return hosts
+
+
+def _describe_host(host: dict[str, Any]) -> str:
+    description = f"{host['node']}: {host['state']}"
+    if host["preflight_failure"]:
+        return f"{description}, preflight fails ({host['preflight_failure']})"
+    if host["preflight"]:
+        return f"{description}, preflight {host['preflight']}"
+    return description
 
 
 def _on_this_host(name: str) -> tuple[dict[str, Any], Failure | None]:
@@ -126,6 +151,7 @@ def _on_this_host(name: str) -> tuple[dict[str, Any], Failure | None]:
         "max_crashes": chosen.crashes.max_crashes,
         "crash_window_ms": round(chosen.crashes.window_s * 1000),
         "check": check,
+        "preflight": chosen.preflight or None,
         "notify": chosen.notify or None,
         "notify_timeout_ms": round(chosen.notify_timeout_s * 1000),
         "add_command": add_command,
@@ -150,6 +176,17 @@ def _storage_facts(shown: dict[str, Any]) -> Iterator[tuple[str, str]]:
         yield "Warning", warning
 
 
+def _command_facts(shown: dict[str, Any]) -> Iterator[tuple[str, str]]:
+    if check := shown["check"]:
+        where = ", also on standbys" if check["standby"] else ""
+        where += "" if check["required"] else ", not required"
+        yield "Check", f"{check['target']}, every {words.duration(check['interval_ms'])}{where}"
+    if shown["preflight"]:
+        yield "Preflight", shown["preflight"]
+    if shown["notify"]:
+        yield "Notify", shown["notify"]
+
+
 def _facts(found: dict[str, Any], preference: Preference) -> Iterator[tuple[str, str]]:
     ttl = words.duration(found["ttl_ms"])
     if (held_ms := found["holder_ttl_ms"]) not in {None, found["ttl_ms"]}:
@@ -162,14 +199,9 @@ def _facts(found: dict[str, Any], preference: Preference) -> Iterator[tuple[str,
     yield from _storage_facts(found)
     if count := found["max_crashes"]:
         yield "Crashes", f"fails over after {count} in {words.duration(found['crash_window_ms'])}"
-    if check := found["check"]:
-        where = ", also on standbys" if check["standby"] else ""
-        where += "" if check["required"] else ", not required"
-        yield "Check", f"{check['target']}, every {words.duration(check['interval_ms'])}{where}"
-    if found["notify"]:
-        yield "Notify", found["notify"]
+    yield from _command_facts(found)
     if (hosts := found["hosts"]) is not None:
-        yield "Hosts", "; ".join(f"{each['node']}: {each['state']}" for each in hosts) or "none"
+        yield "Hosts", "; ".join(map(_describe_host, hosts)) or "none"
     if preference.nodes:
         yield "Prefers", units_prefer.in_words(preference)
     if (move := found["last_move"]) and move["before"]:

@@ -8,7 +8,7 @@ from shlex import quote
 from msgspec.structs import replace
 
 from raftd.api.diagnosis.service_facts import SHOW_FENCES, ServiceFacts, joined_members
-from raftd.findings import CRITICAL, Finding, finding
+from raftd.findings import CRITICAL, Finding, by_host, finding
 from raftd.quantities import duration
 from raftd.workloads import agents
 from raftd.workloads.agents import CLAIMING, FENCE_MISSING
@@ -33,6 +33,7 @@ def findings(facts: ServiceFacts) -> Iterator[Finding]:
         yield _ailing(facts)
     if not facts.service.is_held:
         yield from _standbys(facts)
+    yield from _failed_preflights(facts)
 
 
 def _down(facts: ServiceFacts) -> Finding:
@@ -165,6 +166,28 @@ def _standbys(facts: ServiceFacts) -> Iterator[Finding]:
         yield finding("standby-broken", facts.unit, cause, command, faulty[0].node)
     if not has_eligible and len(facts.status.members) > 1:
         yield _no_standby(facts, faulty)
+
+
+def _failed_preflights(facts: ServiceFacts) -> Iterator[Finding]:
+    responding = facts.status.responding
+    failures = facts.service.preflight_failures(responding)
+    if not failures:
+        return
+    nodes = sorted(failures)
+    listed = by_host((node, failures[node]) for node in nodes)
+    involved = []
+    if facts.service.is_pinned_by_preflight(responding):
+        involved.append(facts.holder.node)
+        where = "on every standby that could take over"
+    else:
+        where = "on a standby"
+    cause = (
+        f"a failover may fail, because the preflight command fails {where}; {listed}. Repair the"
+        " service there, or correct the command, which must work without the set's disks and"
+        " addresses"
+    )
+    command = _show_agent_journal(facts)
+    yield finding("preflight-failed", facts.unit, cause, command, nodes[0], involved=involved)
 
 
 def _no_standby(facts: ServiceFacts, faulty: list[Candidate]) -> Finding:

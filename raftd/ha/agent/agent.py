@@ -6,6 +6,7 @@ import math
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
+from typing import TYPE_CHECKING
 
 from raftd.errors import CallFailed
 from raftd.ha.agent import valid_settings
@@ -40,6 +41,9 @@ from raftd.workloads.agents import Report
 from raftd.workloads.services import FAILED_CHECK
 from raftd.workloads.status import Status
 
+if TYPE_CHECKING:
+    from raftd.ha.local.preflight import Preflight
+
 POLL_S = 1.0
 """How often the agent polls for changes that administrators have made."""
 PERSIST_S = 5.0
@@ -51,7 +55,14 @@ STUCK_S = 5.0
 class Agent:
     """The long-lived components and shared operations that `Election` and `HolderStates` use."""
 
-    def __init__(self, settings: Settings, queue: Queue, host: Host, files: Files) -> None:
+    def __init__(
+        self,
+        settings: Settings,
+        queue: Queue,
+        host: Host,
+        files: Files,
+        preflight: Preflight | None = None,
+    ) -> None:
         self.name = queue.unit
         self.queue = queue
         self.host = host
@@ -80,6 +91,7 @@ class Agent:
         self.service_check = self._check
         """The health check, if it runs only while the set runs here. Its failure stops the set.
         At most one of the two checks is set: see `find_set`."""
+        self.preflight = preflight
         self._former_locks = FormerLocks(queue, self._stopper)
         self._warning = ""
         """The last refusal that `warn` was given, so that each refusal is logged only once."""
@@ -133,6 +145,11 @@ class Agent:
         self.host.debug(f"{old.name} -> {self.state.name} on {event.name}: {reason or event.value}")
         if self.state in {State.STOPPING, State.EVICTING}:
             self.saw_down()
+        if self.preflight is not None:
+            if old is State.WAITING:  # The command must not compete with a start of the set.
+                self.preflight.suspend()
+            if self.state is State.STARTING:  # The start supersedes the command's result.
+                self.preflight.reset()
 
     @property
     def _active_check(self) -> Check | None:
@@ -195,6 +212,8 @@ class Agent:
             check_series=self.history.last.series,
             missed_grace=self.history.last.missed_grace and has_failed_check,
         )
+        if self.preflight is not None and self.state is State.WAITING:
+            known = self.preflight.add_to(known)
         self._reporting.publish(self.state, self.runner, self.blockers, self._active_check, known)
         # In these states, the node has granted a lease, and has therefore accepted the settings.
         if self.state in {State.WAITING, State.RUNNING, State.HELD}:

@@ -274,8 +274,12 @@ class Election:
         if is_standby:
             reason = f"{place.waiting} ahead in the queue (own status: {agent.queue_status})"
             self._host.debug(f"not taking the set: {reason}", "decision")
+            is_broken = agent.eligibility.is_broken
+            if agent.preflight is not None:
+                agent.preflight.poll()
+                is_broken = is_broken or bool(agent.preflight.failure)
             agent.report()
-            failback.poll(place, is_broken=agent.eligibility.is_broken)
+            failback.poll(place, is_broken=is_broken)
         self._tenure.feed()
         is_urgent = agent.standby_check is not None or agent.notifications.is_busy or not is_standby
         self._finish_handover()

@@ -28,7 +28,7 @@ class Failback:
 
     def poll(self, place: QueuePlace, *, is_broken: bool) -> None:
         """Request the set if failback is due. A broken host never does, even while it offers itself
-        to an unhealthy holder."""
+        to an unhealthy holder. A host whose preflight command fails also counts as broken here."""
         now = self._host.now()
         if is_broken or place.status is not Status.WAITS:
             self._eligible_since = now

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from raftd.ha.base.failure import refuse
 from raftd.workloads.finding_codes import CRITICAL, Blocks, Effect, kind_of
 
 if TYPE_CHECKING:
@@ -37,6 +38,14 @@ def of(status: Status) -> list[Finding]:
 def with_effect(status: Status, effect: Effect) -> list[Finding]:
     """Return the findings of a status whose code has the effect, including the muted ones."""
     return [finding for finding in of(status) if effect in kind_of(finding["code"]).effects]
+
+
+def refuse_if_blocked(status: Status, effect: Effect) -> None:
+    """Raise Failure if a finding with the effect blocks this host, even if the finding is muted."""
+    for finding in with_effect(status, effect):
+        if finding["blocks_reboot"]:
+            advice = f"On {finding['host']}, run: {finding['command']}"
+            refuse(f"refused: {message(finding)}. {advice}")
 
 
 def make(code: str, subject: str, cause: str, command: str, host: str | None = None) -> Finding:

@@ -8,6 +8,7 @@
   that their containers stop with the set.
 * **Health.** `check` runs the health check with `probes`, and `crashes` detects crash loops.
   `settings_review` finds settings that weaken a check. `notifications` runs the notify command.
+  `preflight` tests a standby, and `contained` kills whatever that test leaves behind.
 * **The host.** `host` wraps the clock, signals and threads, `command` runs child processes, and
   `systemctl` calls systemd. `files` manages the agent's files in /run and /etc, and `host_files`
   reads those of other programs. `turns` serializes the agents' expensive work.

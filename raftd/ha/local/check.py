@@ -8,6 +8,7 @@ row have failed. A service gets a grace period to warm up, in which failed probe
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from dataclasses import asdict, dataclass
 
 from raftd.ha.base.text import clean, cut
@@ -49,6 +50,11 @@ class CheckState:
 class Check:
     """Runs the probes and counts their results. It continues the previous process's state."""
 
+    LABEL = "health check"
+    """What the journal calls this check."""
+    STATE_KIND = "check"
+    """The suffix of the file in /run that has the state."""
+
     def __init__(self, settings: CheckSettings, host: Host, files: Files) -> None:
         self.settings = settings
         self.grace_s = settings.grace_s
@@ -61,7 +67,7 @@ class Check:
         """The child process of the current probe."""
         self._probe_began = 0.0
 
-        saved_fields = fields(asdict(CheckState()), files.state("check"))
+        saved_fields = fields(asdict(CheckState()), files.state(self.STATE_KIND))
         self.state = CheckState(**saved_fields)
         last_activity_at = max(self.state.began_at, self.state.probed_at)
         next_result_at = last_activity_at + settings.interval_s + settings.timeout_s
@@ -151,10 +157,13 @@ class Check:
         # Output takes memory, so it is kept only if a failure of this probe may be logged.
         may_fail_the_check = self.state.failures + 1 >= self.settings.failures
         if may_fail_the_check or not self.has_passed:
-            self._probe = self._host.fork(self._work_with_stdout)
+            self._probe = self._fork(self._work_with_stdout)
         else:
-            self._probe = self._host.fork(self._work_without_stdout)
+            self._probe = self._fork(self._work_without_stdout)
         self._probe_began = now
+
+    def _fork(self, work: Callable[[], object]) -> Command:
+        return self._host.fork(work)
 
     def _finish_probe(self, running: Command, now: float) -> None:
         """Count and save the result of the current probe, which has exited or timed out."""
@@ -172,7 +181,9 @@ class Check:
             last_line = output.rpartition("\n")[2]
             self._count_failure(cut(clean(last_line), 100, "..."), "")
         duration_s = now - self._probe_began
-        self._host.debug(f"health probe took {duration_s:.2f} s and {self._describe_result()}")
+        self._host.debug(
+            f"{self.LABEL}: probe took {duration_s:.2f} s and {self._describe_result()}"
+        )
         self._save()
 
     def _describe_result(self) -> str:
@@ -192,7 +203,7 @@ class Check:
         if self.obstacle and state.successes < self.settings.successes:
             return
         if self.failure:
-            self._host.log("health check passes again")
+            self._host.log(f"{self.LABEL} passes again")
         state.passed_at = state.probed_at
         state.failures = 0
         state.problem = ""
@@ -208,9 +219,9 @@ class Check:
             state.failures += 1
         if state.failures >= self.settings.failures and not self.failure:
             state.failure = problem
-            self._log(f"health check failed: {problem}", output)
+            self._log(f"{self.LABEL} failed: {problem}", output)
         elif is_first_result:
-            self._log(f"health check does not pass yet: {problem}", output)
+            self._log(f"{self.LABEL} does not pass yet: {problem}", output)
 
     def _log(self, message: str, output: str) -> None:
         """Log a message with the last three lines of a probe's output.
@@ -227,4 +238,4 @@ class Check:
 
     def _save(self) -> None:
         """Save the state for the agent's next process."""
-        self._files.save_state("check", json.dumps(vars(self.state)))
+        self._files.save_state(self.STATE_KIND, json.dumps(vars(self.state)))

@@ -171,7 +171,7 @@ class Files(HostFiles):
         if self._is_held:
             return True
         self._unlink(self._addresses)
-        for suffix in ("lease", "fenced", "settings", "check", "history"):
+        for suffix in ("lease", "fenced", "settings", "check", "preflight", "history"):
             remove(f"{self._permit}.{suffix}")
 
         if self._name in self.elected():

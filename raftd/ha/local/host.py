@@ -159,9 +159,9 @@ class Host:
             self.log(f"systemctl: {error}")
         self._systemctl_error = error
 
-    def fork(self, work: Callable[[], object]) -> Command:
+    def fork(self, work: Callable[[], object], kind: type[Command] = Command) -> Command:
         """Run a function in a child process, and collect its standard error."""
-        return Command(work)
+        return kind(work)
 
     def fork_hook(self, work: Callable[[], object]) -> Command:
         """Run a function in a child process that writes to the journal."""

@@ -23,7 +23,16 @@ DIRECTORY = "/etc/raftd/units"
 GRACE_S = 30.0
 KINDS = ("command", "tcp", "http")
 """The kinds of health checks. Each is also the name of the setting that has the check's target."""
-NAMES = ("ttl", "stop_time", "fence", "max_crashes", "crash_window", "notify", "notify_timeout")
+NAMES = (
+    "ttl",
+    "stop_time",
+    "fence",
+    "max_crashes",
+    "crash_window",
+    "notify",
+    "notify_timeout",
+    "preflight",
+)
 CHECK_NAMES = (
     *KINDS,
     "interval",
@@ -41,6 +50,7 @@ _EXAMPLES = {
     "tcp": "localhost:80",
     "http": "http://localhost/",
     "notify": "/usr/local/bin/on-failover",
+    "preflight": "nginx -t",
 }
 _FENCED_TTL_S = 30.0
 _MIN_FENCED_TTL_S = 25.0
@@ -101,6 +111,8 @@ class Settings(NamedTuple):
     notify_timeout_s: float = 30.0
     pins_grace: bool = False
     """The file explicitly sets the default `grace`, so it is never extended."""
+    preflight: str = ""
+    """The shell command with which a standby tests whether it could start the set."""
 
     def margins_for(self, units: Collection[str]) -> Margins:
         """Return the lease's times for the set of these units, provided that the lease can be
@@ -114,6 +126,11 @@ class Settings(NamedTuple):
         if margins.only_addresses and not has_own_times and not is_exclusive:
             return margins._replace(ttl_s=ADDRESS_TTL_S)
         return margins
+
+
+def preflight_check(command: str) -> CheckSettings:
+    """Return the settings with which a preflight command runs. Each run decides the result."""
+    return CheckSettings("command", command, interval_s=30, timeout_s=20, failures=1, grace_s=0)
 
 
 def are_addresses(units: Collection[str]) -> bool:
@@ -176,6 +193,7 @@ def from_table(table: Mapping[str, Any]) -> Settings:
         pins_grace = "grace" in table["check"] and check.grace_s == GRACE_S
     notify = _target("notify", table["notify"]) if "notify" in table else ""
     notify_timeout_s = _seconds(table, "notify_timeout", default.notify_timeout_s, 0.1, 300)
+    preflight = _target("preflight", table["preflight"]) if "preflight" in table else ""
     return Settings(
         margins=margins,
         check=check,
@@ -184,6 +202,7 @@ def from_table(table: Mapping[str, Any]) -> Settings:
         pins_grace=pins_grace,
         notify=notify,
         notify_timeout_s=notify_timeout_s,
+        preflight=preflight,
     )
 
 
@@ -257,14 +276,14 @@ def _flag(table: Mapping[str, Any], key: str, *, default: bool) -> bool:
 
 
 def _target(kind: str, value: object) -> str:
-    """Return the command, address or URL in the setting `kind`, which is "notify" or one of KINDS.
-    For "tcp", a bare port means localhost. Raises ValueError."""
+    """Return the command, address or URL in the setting `kind`, which is "notify", "preflight" or
+    one of KINDS. For "tcp", a bare port means localhost. Raises ValueError."""
     if kind == "tcp" and str(value).isdecimal():
         value = f"localhost:{value}"
     text = ""
     if isinstance(value, str) and "\0" not in value:
         text = value.strip()
-    is_command = kind in {"command", "notify"}
+    is_command = kind in {"command", "notify", "preflight"}
     if text and (is_command or _is_address(kind, text)):
         return text
     advice = ", without credentials: use a command to send them" if "@" in text else ""

@@ -44,6 +44,7 @@ def in_effect(chosen: Settings, units: Collection[str]) -> tuple[str, ...]:
         "stop_time": f"{margins.term_s - margins.kill_s:g}s",
         "max_crashes": chosen.crashes.max_crashes,
         "notify": "command" if chosen.notify else "none",
+        "preflight": "command" if chosen.preflight else "none",
         "check": chosen.check.kind if chosen.check else "none",
     }
     if chosen.crashes.max_crashes:

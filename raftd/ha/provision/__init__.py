@@ -7,6 +7,7 @@ dependencies  Decides which dependencies the units of the set need.
 ordering      Omits the dependencies that would create an ordering cycle.
 conflicts     Validates the plan against the cluster and the network.
 effects       Finds what the plan would drop, stop or endanger.
+trials        Runs the plan's health check and preflight command once.
 adding        Applies the plan, and waits for the agent.
 removing      Takes a set off this host.
 own_files     Writes files, and tells them from those of an administrator.

@@ -16,15 +16,15 @@ from raftd.ha.base.programs import JOB_S, ProgramFailed, run
 from raftd.ha.cluster import survey
 from raftd.ha.cluster.session import Session
 from raftd.ha.local.files import Files
-from raftd.ha.local.probes import probe
-from raftd.ha.local.settings import CheckSettings, are_addresses
+from raftd.ha.local.settings import are_addresses
 from raftd.ha.provision.conflicts import in_child
 from raftd.ha.provision.own_files import OwnFiles
 from raftd.ha.provision.plan import Plan, agent_unit
+from raftd.ha.provision.trials import is_up
 from raftd.ha.systemd.local_data import directories
 from raftd.ha.systemd.processes import Groups
 from raftd.ha.systemd.storage import find_storage
-from raftd.ha.systemd.unit import ip_of, query
+from raftd.ha.systemd.unit import query
 from raftd.ha.systemd.unit_set import Graph, lock_names, mount_users
 from raftd.workloads import agents
 from raftd.workloads.disks import SYNCING
@@ -37,7 +37,6 @@ _FIRST_PROBE_S = 3.0
 """A new agent publishes `Status.UNFIT` until its first probe has passed."""
 _FIRST_REPORT_S = 8.0
 """Long enough for a new holder's first two searches for local data."""
-_AGENT_ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 
 
 def systemctl(*words: str) -> None:
@@ -170,51 +169,6 @@ def _stop_former_addresses(plan: Plan) -> None:
     raise Failure(f"the agent of {plan.unit} has not noticed the change: see `raftctl doctor`")
 
 
-def try_check(plan: Plan) -> str | None:
-    """Run the health check once. Return why it fails, an empty string if it passes, or None if
-    there is no check or its result would mean nothing."""
-    check = plan.settings.check
-    if check is None:
-        return None
-    if re.search(r"\bpgrep\b.*\s(-\w*f|--full)", check.target):
-        return None  # `pgrep -f` would find the command line of this process.
-    if not check.runs_on_standbys(plan.names) and not _is_up(plan, check.target):
-        return None  # The check tests units that are not running on this host.
-    return _probe_once(check)
-
-
-def _probe_once(check: CheckSettings) -> str:
-    """Run a health check in a child process with the agent's environment. Return why the check
-    fails, or an empty string if it passes."""
-
-    def probe_as_agent() -> None:
-        os.chdir("/")
-        os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
-        os.environ.clear()
-        os.environ.update(_AGENT_ENVIRONMENT)
-        run_probe = probe(check)
-        run_probe()
-
-    timeout_s = min(check.timeout_s, TIMEOUT_S)
-    status, output = in_child(probe_as_agent, timeout_s)
-    if status is None:
-        return f"no response in {timeout_s:g} s"
-    if status == 0:
-        return ""
-    # A command's output may contain a password, so it is never returned.
-    if check.kind == "command" or not output:
-        return f"exit status {status}"
-    return output.strip()
-
-
-def _is_up(plan: Plan, text: str) -> bool:
-    """Return whether the elected unit is active on this host, and so is each of the set's addresses
-    whose IP address occurs in `text`."""
-    addresses = [name for name in plan.names if ip_of(name)]
-    mentioned = [address for address in addresses if ip_of(address) in text]
-    return all(unit.is_active for unit in query([plan.unit, *mentioned]))
-
-
 def local_data(plan: Plan) -> list[str]:
     """Return the directories in which the set's running processes keep data on this host, or an
     empty list if the search fails. It runs in a child process, because reading /proc can hang."""
@@ -291,7 +245,7 @@ def settle(session: Session, plan: Plan, node: str) -> list[Candidate]:
         if not is_holder or not is_starting_or_running:
             break
         all_addresses = " ".join(plan.names)
-        if own.status is Status.RUNS and _is_up(plan, all_addresses):
+        if own.status is Status.RUNS and is_up(plan, all_addresses):
             break
     return queue
 

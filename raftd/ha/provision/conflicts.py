@@ -198,9 +198,11 @@ def _check_lease(session: Session, plan: Plan) -> None:
         raise Failure(f"cannot get a lease for {plan.unit}: {error}", code) from None
 
 
-def in_child(work: Callable[[], object], seconds: float) -> ChildResult:
+def in_child(
+    work: Callable[[], object], seconds: float, kind: type[Command] = Command
+) -> ChildResult:
     """Run `work` in a child process, and kill the child if it takes longer than `seconds`."""
-    command = Command(work)
+    command = kind(work)
     give_up_at = time.monotonic() + seconds
     try:
         while not command.has_exited() and time.monotonic() < give_up_at:

@@ -280,6 +280,7 @@ def _effective_values(table: Mapping[str, Any], units: Collection[str]) -> dict[
         "stop_time": margins.stop_s,
         "fence": margins.fences,
         "notify": parsed.notify,
+        "preflight": parsed.preflight,
     }
     check = parsed.check
     if check is not None:

@@ -25,6 +25,7 @@ OPTIONS = {
     "stop_time": "--stop-time",
     "fence": "--fence",
     "notify": "--notify",
+    "preflight": "--preflight",
     "http": "--check",
     "tcp": "--check-tcp",
     "command": "--check-command",
@@ -33,8 +34,12 @@ OPTIONS = {
 }
 """The option for each setting."""
 _TIMES = ("ttl", "stop_time", "grace")
-_CLEARED_BY = {"notify": ("notify",), "check": (*settings.KINDS, "exclusive", "grace")}
-"""The settings that --no-notify and --no-check remove."""
+_CLEARED_BY = {
+    "notify": ("notify",),
+    "preflight": ("preflight",),
+    "check": (*settings.KINDS, "exclusive", "grace"),
+}
+"""The settings that --no-notify, --no-preflight and --no-check remove."""
 _UNSAFE_IN_INSTANCE = rb"[^\w.-]|\.(?=(?:service|target|timer)$)"
 """Finds the bytes that need an escape in a unit's name, and a dot that would look like a suffix."""
 

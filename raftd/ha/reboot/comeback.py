@@ -18,10 +18,7 @@ if TYPE_CHECKING:
 def check(status: Status, host: RebootHost, *, reboots: bool) -> None:
     """Raise Failure for a definite obstacle, even if its finding is muted."""
     effect = Effect.REFUSES_REBOOT if reboots else Effect.REFUSES_RESTART
-    for finding in findings.with_effect(status, effect):
-        if finding["blocks_reboot"]:
-            advice = f"On {finding['host']}, run: {finding['command']}"
-            refuse(f"refused: {findings.message(finding)}. {advice}")
+    findings.refuse_if_blocked(status, effect)
     # After an upgrade, the running node cannot tell what the installed version accepts.
     own = turns.member(status, name := status["node"])
     is_outdated = own is not None and own.get("version") != raftd.__version__

@@ -17,6 +17,7 @@ from raftd.ha.cluster.session import Session, fetch_status
 from raftd.ha.cluster.survey import why_needed
 from raftd.ha.reboot import comeback, turns, work
 from raftd.ha.reboot.this_host import CHECKS, Postponed, RebootHost
+from raftd.workloads.finding_codes import Effect
 from raftd.workloads.reboots import Turn, is_overdue
 
 if TYPE_CHECKING:
@@ -93,6 +94,7 @@ class Steps:
         `before` is the turn that the key contained when it was read, if any."""
         comeback.check(self._status(), self._host, reboots=True)
         status = wait_until_none(self._session, self._host, why_unsafe_to_stop)
+        findings.refuse_if_blocked(status, Effect.REFUSES_SWITCHOVER)
         self._check_idle(name)
         own = turns.member(status, name)
         drained = own is not None and own.get("drained") is True

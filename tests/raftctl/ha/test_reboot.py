@@ -262,6 +262,15 @@ def test_a_host_whose_node_would_not_come_back_refuses_to_reboot(cluster, raftct
     assert (raftctl(*NEEDED).code, cluster.done) == (6, [])
 
 
+@pytest.mark.parametrize("blocks", [True, False])
+def test_a_holder_refuses_to_reboot_if_all_standbys_fail_their_preflight(cluster, raftctl, blocks):
+    finding = findings.make("preflight-failed", "app.service", "the cause", "the command", "node2")
+    cluster.status["findings"] = [finding | {"blocks_reboot": blocks, "muted": True}]
+    result = raftctl(*NEEDED)
+    assert (result.code, "reboot" in cluster.done) == ((6, False) if blocks else (0, True))
+    assert ("the cause. On node2, run: the command" in result.err) == blocks
+
+
 def test_a_host_refuses_to_reboot_if_an_upgraded_node_would_not_start(cluster, raftctl):
     cluster.status["members"][0]["version"] = "0.1.0"
     cluster.start_obstacle = lambda _node, at_boot: "its configuration is invalid"

@@ -1,8 +1,11 @@
-"""A finding rules out a failover only if no standby could attempt one."""
+"""Findings about standbys: whether one could attempt a failover, and their preflight commands."""
+
+import random
 
 import pytest
 import trio
 
+from raftd.workloads.agents import RUNNING, WAITING
 from raftd.workloads.status import Status
 from tests.raftd.api.agent_keys import Agent, of_the_unit
 from tests.raftd.node.cluster import running
@@ -30,3 +33,38 @@ async def test_only_a_service_without_any_standby_cannot_fail_over(tmp_path):
         cluster.network.isolate(leader.name, [other.name])
         await trio.sleep(4)
         assert f"may fail, because there is no response from {other.name}" in await cause()
+
+
+@pytest.mark.parametrize("seed", range(2))
+async def test_only_a_working_holder_whose_standbys_all_fail_the_preflight_must_not_reboot(
+    tmp_path, seed
+):
+    chance = random.Random(seed)
+    async with running(tmp_path) as cluster:
+        hosts = list(cluster.hosts.values())
+        await cluster.leader()
+        holder, *standbys = [await Agent(host).join() for host in hosts]
+        outcomes = set()
+        for _ in range(25):
+            holder_status = chance.choice([Status.RUNS, Status.RUNS, Status.AILING])
+            await holder.say(holder_status)
+            await holder.report(RUNNING)
+            failing, promising = [], []
+            for host, standby in zip(hosts[1:], standbys, strict=True):
+                status = chance.choice([Status.WAITS, Status.WAITS, f"{Status.BROKEN}it failed"])
+                failure = chance.choice(["", "status 1"])
+                await standby.say(status)
+                await standby.report(WAITING, preflight_failure=failure)
+                if failure:
+                    failing.append(host.name)
+                elif status == Status.WAITS:
+                    promising.append(host.name)
+            is_pinned = holder_status is Status.RUNS and bool(failing) and not promising
+            outcomes.add(is_pinned)
+            for host in hosts:
+                finding = (await of_the_unit(host)).get("preflight-failed")
+                assert (finding is not None) == bool(failing)
+                if finding is not None:
+                    assert f"on {', '.join(failing)}: status 1" in finding.cause
+                    assert finding.blocks_reboot == (is_pinned and host is hosts[0])
+        assert outcomes == {True, False}

@@ -59,7 +59,7 @@ class Setup(NamedTuple):
         dropped = old.options.keys() - self.options.keys()
         if "check" in dropped:
             dropped.discard("check-grace")
-        if self == old or dropped - {"check", "notify"}:
+        if self == old or dropped - {"check", "notify", "preflight"}:
             return None
         return [
             *("set", short_name(self.unit)),

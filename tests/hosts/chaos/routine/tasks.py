@@ -32,6 +32,7 @@ _OPTIONS = {
     "check": ["", "--check-command=true", '--check-command=test -n "it\'s $PATH"'],
     "check-grace": ["", "--check-grace=40s", "--check-grace=2m"],
     "notify": ["", "--notify=true", f'--notify=echo "$RAFTD_EVENT" >>{NOTIFIED}'],
+    "preflight": ["", "--preflight=true", "--preflight=setsid -f sleep 600; sleep 1"],
 }
 
 

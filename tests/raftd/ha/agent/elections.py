@@ -25,6 +25,7 @@ from raftd.ha.address.deadline import LEAD_TICKS
 from raftd.ha.agent import eligibility
 from raftd.ha.agent.agent import Agent
 from raftd.ha.agent.election import Election
+from raftd.ha.agent.main import load_preflight
 from raftd.ha.agent.queue import Queue
 from raftd.ha.agent.states import State
 from raftd.ha.local import crashes
@@ -272,6 +273,13 @@ class Machine:
         """None: the check hangs."""
         self.warm_up_s = 0.0
         """The check fails for this long after each start."""
+        self.preflight_status: int | None = 0
+        """None: the preflight command hangs."""
+        self.preflight_output = ""
+        self.preflights = []
+        """The runs of the preflight command that the agent has not killed or collected."""
+        self.preflight_times: list[float] = []
+        """When each run began."""
         self.notified: list[dict[str, str]] = []
         """The variables of each run of the notify command."""
         self.notify_status, self.notify_s = 0, 0.1
@@ -347,7 +355,8 @@ class Machine:
         self.host.must_exit = must_exit
         self.watchdog_at = float("inf")
         queue = Queue(self.elected, None, self.name, self.sockets)
-        self.agent = Agent(self.settings, queue, self.host, self.files)
+        preflight = load_preflight(self.settings, self.host, self.files)
+        self.agent = Agent(self.settings, queue, self.host, self.files, preflight)
         return Election(self.agent)
 
     def stop_elect(self) -> None:
@@ -360,6 +369,7 @@ class Machine:
         assert self.process is not None
         self.process.kill()
         self.sockets.close()
+        self.preflights.clear()  # systemd kills the agent's control group
         if restart:
             self.world.at(self.world.now + 0.3, self.elect)
 
@@ -398,6 +408,7 @@ class Machine:
         if self.systemd_hangs:
             self._must_stop |= word == "stop"
         elif word == "start" and self.files.permits():
+            assert not self.preflights, "the set starts beside its preflight command"
             self.start()
             self.has_address = self.needs_address
         elif word == "stop":

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from raftd.ha.base.background import Background
 from raftd.ha.local.command import Command
+from raftd.ha.local.contained import ContainedCommand
 from raftd.ha.local.crashes import JournalQuery
 from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
@@ -74,6 +75,20 @@ class FakeProbe(Command):
 
     def close(self):
         return self._output
+
+
+class FakePreflight(FakeProbe):
+    """A run of the preflight command, which stays in `machine.preflights` until it is closed."""
+
+    def __init__(self, machine):
+        super().__init__(machine.preflight_status, machine.preflight_output)
+        self._machine = machine
+        machine.preflights.append(self)
+        machine.preflight_times.append(machine.world.now)
+
+    def close(self):
+        self._machine.preflights.remove(self)
+        return super().close()
 
 
 class FakeTurns:
@@ -205,7 +220,9 @@ class FakeHost(Host):
     def link_problem(self, unit):
         return "" if self._machine.has_link else "eth1 is down"
 
-    def fork(self, work):
+    def fork(self, work, kind=Command):
+        if kind is ContainedCommand:
+            return FakePreflight(self._machine)
         if isinstance(work, JournalQuery):
             since = self.now() - work.since_s
             return FakeProbe(
@@ -315,6 +332,7 @@ class FakeFiles(Files):
         if self._held is None:
             self._memory = None
             self.states.pop("check", None)
+            self.states.pop("preflight", None)
             self.states.pop("history", None)
         return True
 

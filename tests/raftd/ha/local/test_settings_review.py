@@ -25,12 +25,16 @@ def report(text):
 
 
 def test_every_setting_is_compared_except_the_targets():
-    base = 'notify = "secret"\ncheck.http = "https://secret/"\n'
+    base = 'notify = "secret"\npreflight = "secret"\ncheck.http = "https://secret/"\n'
     names = {each.split()[0].removeprefix("check.") for each in CHANGES}
-    assert {*settings.NAMES, *settings.CHECK_NAMES} - names == {"notify", "command", "tcp", "http"}
+    targets = {"notify", "preflight", "command", "tcp", "http"}
+    assert {*settings.NAMES, *settings.CHECK_NAMES} - names == targets
     assert [each for each in CHANGES if not differences(report(base), report(base + each))] == []
     assert report(base) == report(base.replace("secret", "other"))
     assert differences(report(TCP), report("")) == ["has check = none instead of tcp"]
+    assert differences(report('preflight = "a"'), report("")) == [
+        "has preflight = none instead of command"
+    ]
     assert report(TCP) == report(f'ttl = "2400ms"\n{TCP}interval = 2\nstandby = true')
     assert differences(report(TCP), Report()) == differences(Report(), report(TCP)) == []
 

@@ -26,11 +26,17 @@ VALUES = {
     "stop_time": ["0s", "3s", "default"],
     "fence": [True, False],
     "notify": ["curl -u 'a:s3cret' $x", "--s3cret"],
+    "preflight": ["nginx -t", "check --password=s3cret"],
     "http": ["http://localhost/?s3cret&a"],
     "tcp": ["80"],
     "command": [': "s3cret" `ü`'],
     "exclusive": [True, False],
     "grace": ["30s", "600s", "default"],
+}
+REMOVALS = {
+    "no_check": [*settings.KINDS, "exclusive", "grace"],
+    "no_notify": ["notify"],
+    "no_preflight": ["preflight"],
 }
 ADDRESSES = ["192.0.2.10/24", "192.0.2.11/24/br-a+b", "2001:db8::10/64"]
 
@@ -50,7 +56,7 @@ def setup(own):
 def test_set_changes_only_what_is_given_and_show_repeats_the_result(own, seed):
     dice, expected = random.Random(seed), {}
     for _ in range(40):
-        key, before = dice.choice([*VALUES, *ADDRESSES, "no_check", "no_notify"]), dict(expected)
+        key, before = dice.choice([*VALUES, *ADDRESSES, *REMOVALS]), dict(expected)
         if key in ADDRESSES:
             ip = key.partition("/")[0]
             expected[ip] = ip not in expected
@@ -62,8 +68,7 @@ def test_set_changes_only_what_is_given_and_show_repeats_the_result(own, seed):
             expected[key] = dice.choice(VALUES[key])
             asked = change(**{key: expected[key]})
         else:
-            gone = ["notify"] if key == "no_notify" else [*settings.KINDS, "exclusive", "grace"]
-            expected |= dict.fromkeys(gone, False)
+            expected |= dict.fromkeys(REMOVALS[key], False)
             asked = change(**{key: True})
         expected = {k: v for k, v in expected.items() if v not in {False, "default"}}
         made, stopped = apply(own, asked)
@@ -93,6 +98,7 @@ EDITED = {
     "stop_time": "9",
     "fence": True,
     "notify": "s3cret",
+    "preflight": "s3cret",
     "tcp": "80",
     "grace": "30",
 }
@@ -102,8 +108,8 @@ EDITED = {
     "option",
     [
         *({key: value} for key in ("ttl", "stop_time", "grace") for value in ("29", "default")),
-        *({key: True} for key in ("exclusive", "no_check", "no_notify")),
-        *({key: "81"} for key in ("notify", "tcp", "command")),
+        *({key: True} for key in ("exclusive", *REMOVALS)),
+        *({key: "81"} for key in ("notify", "preflight", "tcp", "command")),
         {"fence": False},
     ],
     ids=str,

@@ -1,4 +1,4 @@
-"""`LostUnits`: warns if the new holder in a switchover lacks an address or a mount of the set."""
+"""`SwitchoverWarnings`: warns about the new holder of a switchover, from the agents' reports."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from raftd.ha.cluster import survey
 from raftd.ha.cluster.session import Session
 from raftd.ha.systemd.unit import ip_of
 from raftd.workloads.agents import Report
-from raftd.workloads.services import Candidate
+from raftd.workloads.services import Candidate, agent_of
 
 
-class LostUnits:
+class SwitchoverWarnings:
     """Create it before the switchover, in which the old holder's report disappears."""
 
     def __init__(self, session: Session, queues: Mapping[str, list[Candidate]]) -> None:
@@ -24,7 +24,17 @@ class LostUnits:
         with suppress(Failure):
             self._reports = survey.reports(session, queues)
 
-    def warn(self, unit: str, old: str, new: str) -> None:
+    def warn_about_preflight(self, unit: str, standby: str) -> None:
+        """Print a warning if the unit's preflight command fails on the standby."""
+        failure = self._reports.get((unit, standby), Report()).preflight_failure
+        if failure:
+            _warn(
+                f"{unit} may fail to start on {standby}, where its preflight command fails"
+                f" ({failure}): see `journalctl -e -u {quote(agent_of(unit))}` there"
+            )
+
+    def warn_about_lost_units(self, unit: str, old: str, new: str) -> None:
+        """Print a warning if the new holder lacks an address or a mount of the old holder's set."""
         old_units = self._reports.get((unit, old), Report()).units
         new_units = self._reports.get((unit, new), Report()).units
         if not new_units:
