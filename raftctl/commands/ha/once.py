@@ -5,14 +5,13 @@ from __future__ import annotations
 import os
 import re
 import secrets
-import sys
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
-from pathlib import Path
+from contextlib import contextmanager
 
 import click
 
 from raftctl import child
+from raftctl.commands.ha import once_install
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing import ttl
 from raftctl.parsing.completion import complete_files, complete_jobs, complete_services
@@ -20,9 +19,7 @@ from raftctl.parsing.options import WrapperCommand, pass_session
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.base.text import clean
-from raftd.ha.cluster import discovery
-from raftd.ha.jobs.claims import Job, last_run
+from raftd.ha.jobs.claims import Job
 from raftd.ha.systemd.unit import full_name
 from raftd.workloads.jobs import SUCCESS, Run
 from raftd.workloads.keys import JOBS
@@ -84,6 +81,14 @@ class _Once(WrapperCommand):
     help="Remove the drop-in, so that UNIT runs on every host again, and let its record expire.",
 )
 @click.option(
+    "--if-installed",
+    is_flag=True,
+    help="With --uninstall, succeed instead of exiting with status 5 if UNIT has no drop-in.",
+)
+@click.option(
+    "--dry-run", is_flag=True, help="Only show what --install or --uninstall would change."
+)
+@click.option(
     "--ended", is_flag=True, help="Record the result of a service (used in ExecStopPost=)."
 )
 @pass_session
@@ -95,6 +100,8 @@ def once(
     retries: int,
     install: str | None,
     uninstall: str | None,
+    if_installed: bool,
+    dry_run: bool,
     ended: bool,
 ) -> int:
     """Run a scheduled job on only one host per period.
@@ -107,17 +114,21 @@ def once(
     name of the service. The service fails if a host cannot determine whether the job is due.
     """
     if uninstall is not None:
-        _uninstall(session, full_name(uninstall))
+        unit = full_name(uninstall)
+        once_install.uninstall(session, unit, may_be_missing=if_installed, dry_run=dry_run)
         return ExitCode.OK
     with _errors_as_255():
+        if if_installed:
+            raise click.UsageError("Use --if-installed only with --uninstall.")
+        if dry_run and install is None:
+            raise click.UsageError("Use --dry-run only with --install or --uninstall.")
         install = install and full_name(install)
         name = name if name is not None else (install or "").removesuffix(".service")
-        if re.fullmatch(r"[\w:.@-]+", name, re.ASCII) is None:
-            raise click.UsageError("Specify a NAME of letters, digits and any of _ : . @ -")
+        check_name(name)
         if every is None:
             raise click.UsageError("Specify the period with --every TIME.")
     if install is not None:
-        _install(session, install, name, every, retries)
+        once_install.install(session, install, name, every, retries, dry_run=dry_run)
         return ExitCode.OK
     with _errors_as_255():
         job = Job(session, name, every * 1000)
@@ -135,11 +146,17 @@ def once(
     return _skip(name, last, has_command=bool(command))
 
 
+def check_name(name: str) -> None:
+    """Raise click.UsageError unless `name` is valid for a job."""
+    if re.fullmatch(r"[\w:.@-]+", name, re.ASCII) is None:
+        raise click.UsageError("Specify a NAME of letters, digits and any of _ : . @ -")
+
+
 def _skip(name: str, last: Run, *, has_command: bool) -> int:
     if not has_command:
         raise Failure(_not_due(name, last), ExitCode.NOT_DUE)
     if last.has_failed:
-        _warn(_not_due(name, last))
+        once_install.warn(_not_due(name, last))
     return ExitCode.OK
 
 
@@ -152,11 +169,6 @@ def _not_due(name: str, last: Run) -> str:
         f"{message}, and that run {how}. To repeat it, use --retry {last.retry + 1}, or run"
         f" `raftctl kv delete {JOBS}{name}` and start it again"
     )
-
-
-def _warn(message: str) -> None:
-    with suppress(OSError):
-        print(f"raftctl: {clean(message)}", file=sys.stderr)
 
 
 @contextmanager
@@ -191,7 +203,7 @@ def _end(job: Job, run: str, result: str) -> None:
     try:
         job.end(run, result)
     except Failure as failure:
-        _warn(f"cannot record the result of the job: {failure}")
+        once_install.warn(f"cannot record the result of the job: {failure}")
 
 
 def _result() -> str:
@@ -201,38 +213,3 @@ def _result() -> str:
     if result == "exit-code" and code == "exited" and status != "0":
         return f"status {status}"
     return f"signal {status}" if result in {"signal", "core-dump"} else result
-
-
-def _install(session: CommandSession, unit: str, name: str, every: int, retries: int) -> None:
-    from raftd.ha.jobs import drop_in  # noqa: PLC0415 - rarely needed
-
-    discovery.find(session.node, session.socket)  # if this fails, the service would fail, too
-    socket = session.socket and Path(session.socket).absolute()
-    chosen = {"node": session.node, "socket": socket, "timeout": session.timeout}
-    words = [f"--{option}={value}" for option, value in chosen.items() if value is not None]
-    period = ttl.text(every)
-    command = ["/usr/bin/raftctl", *words, "once", name, "--every", period]
-    command += ["--retry", str(retries)] if retries else []
-    path = drop_in.install(unit, command)
-    if session.json:
-        session.printer.json({"file": str(path), "job": name})
-    else:
-        rule = f"This host starts {unit} only if no host did so in the last {period}"
-        rule += ", or to repeat a failed run." if retries else "."
-        session.printer.lines([f"{path}  written", rule, "Do the same on the other hosts."])
-
-
-def _uninstall(session: CommandSession, unit: str) -> None:
-    from raftd.ha.jobs import drop_in  # noqa: PLC0415 - rarely needed
-
-    path, name = drop_in.uninstall(unit)
-    try:
-        if name and (last := last_run(session, name)):
-            Job(session, name, last.every_ms).retire(last)
-    except Failure as failure:
-        remedy = f"If no host runs the job any more, run `raftctl kv delete {JOBS}{name}`"
-        _warn(f"kept the record of {name}: {failure}. {remedy}")
-    if session.json:
-        session.printer.json({"file": str(path)})
-    else:
-        session.printer.lines([f"{path}  removed"])

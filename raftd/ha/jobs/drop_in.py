@@ -12,6 +12,7 @@ import shlex
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -31,8 +32,17 @@ ExecStopPost=-+{command} --ended
 """
 
 
-def install(unit: str, words: Sequence[str]) -> Path:
-    """Write the drop-in and return its path. The command `words` decides whether the unit runs."""
+class Change(NamedTuple):
+    """What `install` or `uninstall` did, or would do without `dry_run`."""
+
+    path: Path
+    changed: bool
+    job: str | None = None
+    """The job that a removed drop-in named."""
+
+
+def install(unit: str, words: Sequence[str], *, dry_run: bool) -> Change:
+    """Write the drop-in unless it is in effect. The command `words` decides whether `unit` runs."""
     for word in words:
         if not word.isprintable() or {*word} & {*"\"'\\"}:
             message = f"cannot write {word!r} into a unit file: use a path without quotes,"
@@ -41,30 +51,48 @@ def install(unit: str, words: Sequence[str]) -> Path:
     path = Path(_PATH.format(unit))
     command = shlex.join(words).replace("%", "%%").replace("$", "$$")
     text = _TEXT.format(unit=unit, command=command, not_due=int(ExitCode.NOT_DUE))
+    if _is_in_effect(unit, path, text):
+        return Change(path, changed=False)
+    if dry_run:
+        return Change(path, changed=True)
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text)
     except OSError as error:
         raise _cannot("write", path, error) from None
     run("systemctl", "daemon-reload", timeout_s=RELOAD_S)
-    return path
+    return Change(path, changed=True)
 
 
-def uninstall(unit: str) -> tuple[Path, str | None]:
-    """Remove the drop-in, and return its path and the name of its job."""
+def _is_in_effect(unit: str, path: Path, text: str) -> bool:
+    try:
+        if path.read_text(errors="replace") != text:
+            return False
+    except FileNotFoundError:
+        return False
+    except OSError as error:
+        raise _cannot("read", path, error) from None
+    # An earlier command may have been interrupted before it reloaded systemd.
+    return run("systemctl", "show", "-P", "NeedDaemonReload", unit).strip() != "yes"
+
+
+def uninstall(unit: str, *, dry_run: bool) -> Change:
+    """Remove the drop-in if it exists."""
     path = Path(_PATH.format(unit))
     try:
-        job = re.search(r" once ([\w:.@-]+) --every ", path.read_text(errors="replace"))
-        path.unlink()
+        text = path.read_text(errors="replace")
+        if not dry_run:
+            path.unlink()
     except FileNotFoundError:
-        message = f"{path} does not exist: this host starts {unit} without consulting the cluster"
-        raise Failure(message, ExitCode.NOT_FOUND) from None
+        return Change(path, changed=False)
     except OSError as error:
         raise _cannot("remove", path, error) from None
-    with suppress(OSError):  # the directory contains other files
-        path.parent.rmdir()
-    run("systemctl", "daemon-reload", timeout_s=RELOAD_S)
-    return path, job[1] if job else None
+    if not dry_run:
+        with suppress(OSError):  # the directory contains other files
+            path.parent.rmdir()
+        run("systemctl", "daemon-reload", timeout_s=RELOAD_S)
+    job = re.search(r" once ([\w:.@-]+) --every ", text)
+    return Change(path, changed=True, job=job[1] if job else None)
 
 
 def _cannot(do: str, path: Path, error: OSError) -> Failure:

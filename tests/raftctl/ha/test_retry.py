@@ -87,4 +87,4 @@ def test_the_drop_in_has_the_retries_and_an_absolute_socket(raftctl, monkeypatch
 @pytest.mark.parametrize("odd", "\n\r\"'\\\udcff", ids=ascii)
 def test_a_socket_that_would_break_the_unit_file_is_refused(odd):
     with pytest.raises(Failure, match="into a unit file"):
-        drop_in.install("backup.service", [f"--socket=/a{odd}b"])
+        drop_in.install("backup.service", [f"--socket=/a{odd}b"], dry_run=False)

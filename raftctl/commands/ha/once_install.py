@@ -1,0 +1,76 @@
+"""`raftctl once --install` and `--uninstall`: set up a systemd service as a job, or undo that."""
+
+from __future__ import annotations
+
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+from raftctl.output.command_session import CommandSession
+from raftctl.parsing import ttl
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.text import clean
+from raftd.ha.cluster import discovery
+from raftd.ha.jobs.claims import Job, last_run
+from raftd.workloads.keys import JOBS
+
+
+def install(
+    session: CommandSession, unit: str, name: str, every: int, retries: int, *, dry_run: bool
+) -> None:
+    """Make `unit` start only if the job `name` is due, and print the result."""
+    from raftd.ha.jobs import drop_in  # noqa: PLC0415 - rarely needed
+
+    discovery.find(session.node, session.socket)  # if this fails, the service would fail, too
+    socket = session.socket and Path(session.socket).absolute()
+    chosen = {"node": session.node, "socket": socket, "timeout": session.timeout}
+    words = [f"--{option}={value}" for option, value in chosen.items() if value is not None]
+    period = ttl.text(every)
+    command = ["/usr/bin/raftctl", *words, "once", name, "--every", period]
+    command += ["--retry", str(retries)] if retries else []
+    path, changed, _ = drop_in.install(unit, command, dry_run=dry_run)
+    if session.json:
+        result = {"file": str(path), "job": name, "changed": changed, "dry_run": dry_run}
+        session.printer.json(result)
+    elif changed and dry_run:
+        session.printer.lines([f"{path}  would be written"])
+    else:
+        state = "written" if changed else "unchanged"
+        rule = f"This host starts {unit} only if no host did so in the last {period}"
+        rule += ", or to repeat a failed run." if retries else "."
+        session.printer.lines([f"{path}  {state}", rule, "Do the same on the other hosts."])
+
+
+def uninstall(session: CommandSession, unit: str, *, may_be_missing: bool, dry_run: bool) -> None:
+    """Remove the drop-in of `unit`, let its job's record expire, and print the result."""
+    from raftd.ha.jobs import drop_in  # noqa: PLC0415 - rarely needed
+
+    path, changed, name = drop_in.uninstall(unit, dry_run=dry_run)
+    missing = f"{path} does not exist: this host starts {unit} without consulting the cluster"
+    if not changed and not may_be_missing:
+        raise Failure(missing, ExitCode.NOT_FOUND)
+    if name and not dry_run:
+        _retire(session, name)
+    if session.json:
+        session.printer.json({"file": str(path), "changed": changed, "dry_run": dry_run})
+    elif not changed:
+        session.printer.lines([missing])
+    else:
+        state = "would be removed" if dry_run else "removed"
+        session.printer.lines([f"{path}  {state}"])
+
+
+def _retire(session: CommandSession, name: str) -> None:
+    try:
+        if last := last_run(session, name):
+            Job(session, name, last.every_ms).retire(last)
+    except Failure as failure:
+        remedy = f"If no host runs the job any more, run `raftctl kv delete {JOBS}{name}`"
+        warn(f"kept the record of {name}: {failure}. {remedy}")
+
+
+def warn(message: str) -> None:
+    """Print a warning on standard error. A closed pipe does not change the job's exit status."""
+    with suppress(OSError):
+        print(f"raftctl: {clean(message)}", file=sys.stderr)

@@ -1,0 +1,101 @@
+"""`raftctl once --install` and `--uninstall` are idempotent, and report what they change."""
+
+import json
+
+import pytest
+
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.programs import ProgramFailed
+from raftd.ha.jobs import drop_in
+from tests.raftctl.ha.job_store import CLAIM, clock, store
+
+__all__ = ["clock", "store"]
+
+INSTALL = ("once", "--install", "backup", "--every", "20h")
+UNINSTALL = ("once", "--uninstall", "backup")
+
+
+class Systemd:
+    """Answers the queries about one service, and counts the reloads."""
+
+    def __init__(self, file):
+        self.file = file
+        self.loaded = None
+        self.reloads = 0
+        self.can_reload = True
+
+    def on_disk(self):
+        return self.file.read_text() if self.file.exists() else None
+
+    def run(self, *words, **_):
+        if "NeedDaemonReload" in words:
+            return "no\n" if self.loaded == self.on_disk() else "yes\n"
+        if "daemon-reload" in words:
+            if not self.can_reload:
+                raise ProgramFailed("systemctl failed")
+            self.loaded = self.on_disk()
+            self.reloads += 1
+        return "loaded\n"
+
+
+@pytest.fixture
+def systemd(store, monkeypatch, tmp_path):
+    systemd = Systemd(tmp_path / "backup.service.d" / "once.conf")
+    monkeypatch.setattr(drop_in, "_PATH", f"{tmp_path}/{{}}.d/once.conf")
+    monkeypatch.setattr(drop_in, "run", systemd.run)
+    return systemd
+
+
+@pytest.fixture
+def changed(raftctl):
+    def run(*words):
+        done = raftctl(*words, "-o", "json")
+        assert (done.code, done.err) == (0, "")
+        result = json.loads(done.text)
+        assert result["dry_run"] == ("--dry-run" in words)
+        return result["changed"]
+
+    return run
+
+
+def test_a_second_install_neither_writes_nor_reloads(raftctl, systemd, changed):
+    assert changed(*INSTALL) is True
+    written_ns = systemd.file.stat().st_mtime_ns
+    assert changed(*INSTALL) is False
+    assert f"{systemd.file}  unchanged" in raftctl(*INSTALL).text
+    assert (systemd.reloads, systemd.file.stat().st_mtime_ns) == (1, written_ns)
+    assert changed(*INSTALL, "--retry", "1") is True
+    assert "--retry 1" in systemd.loaded
+
+
+def test_an_install_whose_reload_failed_is_completed_by_the_next_one(raftctl, systemd, changed):
+    systemd.can_reload = False
+    assert raftctl(*INSTALL).code == 1
+    systemd.can_reload = True
+    assert changed(*INSTALL) is True
+    assert "once backup" in systemd.loaded
+
+
+def test_a_missing_drop_in_is_an_error_only_without_if_installed(raftctl, systemd, changed):
+    raftctl(*INSTALL)
+    assert changed(*UNINSTALL, "--if-installed") is True
+    assert changed(*UNINSTALL, "--if-installed") is False
+    assert raftctl(*UNINSTALL).code == ExitCode.NOT_FOUND
+    assert (systemd.reloads, systemd.loaded) == (2, None)
+
+
+def test_a_dry_run_reports_a_change_but_makes_none(raftctl, store, systemd, changed):
+    assert changed(*INSTALL, "--dry-run") is True
+    assert (systemd.reloads, systemd.file.parent.exists()) == (0, False)
+    raftctl(*INSTALL)
+    raftctl(*CLAIM)
+    assert changed(*INSTALL, "--dry-run") is False
+    assert changed(*UNINSTALL, "--dry-run") is True
+    assert (systemd.reloads, systemd.file.exists(), len(store.events)) == (1, True, 1)
+
+
+@pytest.mark.parametrize("option", ["--dry-run", "--if-installed"])
+def test_an_option_for_drop_ins_claims_no_run(raftctl, store, option):
+    done = raftctl(*CLAIM, option)
+    assert (done.code, store.events) == (ExitCode.CANNOT_TELL, [])
+    assert f"Use {option} only with" in done.err
