@@ -3,6 +3,9 @@
 The value of JOBS + name is a JSON object. It is written when a host claims a run, and again with a
 `result` when the run ends. A run begins when the leader appends its claim to the log, by the
 leader's clock. The claim also has the majority's time, which applies if that clock was wrong.
+
+Releases up to 0.6.0 ignore the fields `extra` and `overdue_ms`. Whether a job is due therefore
+depends only on `period_began_ms`, which a retry and an extra run both keep.
 """
 
 from __future__ import annotations
@@ -29,14 +32,29 @@ class Run(NamedTuple):
     ended_ms: int | None = None
     result: str | None = None
     retry: int = 0
-    """The number of earlier runs in the same period."""
+    """The number of retries in the period so far, including this run."""
     period_began_ms: int = 0
+    """When the last regular run began. It is 0 if the job has only had extra runs."""
     boot: str = ""
     """The boot id of its host."""
     process: str = ""
     """The PID namespace and PID of the raftctl process that waits for the run's end, if any."""
     lost: str | None = None
     """The result of `why_lost`, if the caller has filled it in. It is not stored."""
+    is_extra: bool = False
+    """Whether `raftctl jobs --rerun` permitted this run, or the run that it retries."""
+    overdue_ms: int | None = None
+    """The value of --overdue, if it was given."""
+
+    @property
+    def overdue_after_ms(self) -> int:
+        """How long after this run's start the job is overdue."""
+        return 2 * self.every_ms if self.overdue_ms is None else self.overdue_ms
+
+    @property
+    def due_ms(self) -> int:
+        """The time from which the next regular run may start."""
+        return max(self.period_began_ms + self.every_ms, self.started_ms)
 
     @property
     def has_failed(self) -> bool:
@@ -74,6 +92,8 @@ def read(value: bytes, node: str, time_ms: int, revision: int) -> Run:
             period_began_ms=int(record.get("period_began_ms", started_ms)),
             boot=str(record.get("boot", "")),
             process=str(record.get("process", "")),
+            is_extra=record.get("extra") is True,
+            overdue_ms=int(record["overdue_ms"]) if "overdue_ms" in record else None,
         )
     except (LookupError, TypeError, OverflowError, RecursionError) as error:
         raise ValueError("invalid job record") from error
@@ -93,9 +113,14 @@ def why_lost(run: Run, host: Sighting) -> str | None:
     return f"{run.node} does not respond" if host.silent_ms >= SILENCE_MS else None
 
 
+def is_running(run: Run, now_ms: int) -> bool:
+    """Return whether the run counts as running. After a whole period, its state is unknown."""
+    return run.result is None and run.lost is None and now_ms - run.started_ms < run.every_ms
+
+
 def is_overdue(run: Run, now_ms: int) -> bool:
-    """Return whether two periods have passed since the run began, given clocks.agreed_ms."""
-    return now_ms - run.started_ms >= 2 * run.every_ms
+    """Return whether the next run should have begun by now, given clocks.agreed_ms."""
+    return now_ms - run.started_ms >= run.overdue_after_ms
 
 
 def is_in_the_future(run: Run, now_ms: int, every_ms: int) -> bool:

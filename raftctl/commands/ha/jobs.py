@@ -1,4 +1,4 @@
-"""`raftctl jobs`: shows when and where the jobs of `raftctl once` ran."""
+"""`raftctl jobs`: shows when and where the jobs of `raftctl once` ran, and when they are due."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from typing import Any
 
 import click
 
+from raftctl.commands.ha import jobs_rerun
+from raftctl.commands.ha.once import check_name
 from raftctl.output import table
 from raftctl.output.command_session import CommandSession
 from raftctl.output.table import Cell, Column, Row
@@ -19,7 +21,7 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.jobs import claims
 from raftd.ha.jobs.losses import Losses
 from raftd.workloads import clocks
-from raftd.workloads.jobs import SUCCESS, Run, is_overdue
+from raftd.workloads.jobs import SUCCESS, Run, is_overdue, is_running
 
 _HEADS = (Column("JOB"), Column("BEGAN"), Column("HOST"), Column("DURATION"), Column("STATUS"))
 _DEFAULT_COUNT = 20
@@ -30,6 +32,7 @@ _DEFAULT_COUNT = 20
     examples="""
     raftctl jobs
     raftctl jobs backup -n 100
+    raftctl jobs backup --rerun
     raftctl jobs -o json | jq -r 'select(.overdue) | .job'
     """,
 )
@@ -42,19 +45,31 @@ _DEFAULT_COUNT = 20
     metavar="N",
     help="Show the last N runs of NAME (default: 20).",
 )
+@click.option(
+    "--rerun",
+    is_flag=True,
+    help="Permit one extra run of NAME on this host, and show how to start it.",
+)
 @pass_session
-def jobs(session: CommandSession, name: str | None, count: int | None) -> None:
+def jobs(session: CommandSession, name: str | None, count: int | None, rerun: bool) -> None:
     """Show the status and run history of cluster-wide jobs.
 
-    Lists the last run of each job of `raftctl once`, or the recent runs of the job NAME.
+    Lists the last run of each job of `raftctl once`, or the recent runs of the job NAME. DUE is the
+    time from which the next regular run may start.
 
-    A job is overdue if it has not run for twice its period. In that case, check its timer and
-    `systemctl --failed` on all hosts. A run is lost if its host rebooted before the run finished,
-    or has not responded for 15 seconds.
+    A job is overdue if it has not run for twice its period, or for the time that `raftctl once
+    --overdue` sets. In that case, check its timer and `systemctl --failed` on all hosts. A run is
+    lost if its host rebooted before the run finished, or has not responded for 15 seconds.
 
-    To remove a job's record, or to let the job run again in the current period, run `raftctl kv
-    delete raftd/jobs/NAME`.
+    To test a job or to repeat a run, use --rerun as root, and start the job on the same host within
+    10 minutes. This extra run does not delay the next regular run. The permit ends when any host
+    starts a run. --rerun exits with status 6 while the job is running.
+
+    To remove the record of a retired job, run `raftctl kv delete raftd/jobs/NAME`.
     """
+    if rerun:
+        _rerun(session, name, count)
+        return
     runs: list[tuple[str, Run]] = []
     if name is None:
         for each in claims.names(session):
@@ -67,31 +82,49 @@ def jobs(session: CommandSession, name: str | None, count: int | None) -> None:
             raise Failure(message, ExitCode.NOT_FOUND)
     losses = Losses(session)
     runs = [*_with_losses(runs, losses)]
-    ahead_ms = [each.get("clock_ms") for each in losses.status["members"]]
-    now_ms = clocks.agreed_ms(time.time_ns() // 1_000_000, ahead_ms)
+    now_ms = _now_ms(losses)
     printer = session.printer
     if session.json:
         for job, run in runs:
-            printer.json(
-                _as_json(job, run) | ({} if name else {"overdue": is_overdue(run, now_ms)})
-            )
+            schedule = {"overdue": is_overdue(run, now_ms), "due_ms": run.due_ms}
+            printer.json(_as_json(job, run) | ({} if name else schedule))
     elif runs:
+        heads = _HEADS if name else (*_HEADS, Column("DUE"))
         rows = [_row(job, run, now_ms, is_last=name is None) for job, run in runs]
-        printer.lines(table.render(_HEADS, rows, printer.columns, printer.paint))
+        printer.lines(table.render(heads, rows, printer.columns, printer.paint))
     else:
         printer.lines(["no job has run"])
+
+
+def _rerun(session: CommandSession, name: str | None, count: int | None) -> None:
+    if name is None:
+        raise click.UsageError("Specify the job, as in `raftctl jobs NAME --rerun`.")
+    if count is not None:
+        raise click.UsageError("Use either --rerun or --lines.")
+    check_name(name)
+    last = claims.last_run(session, name)
+    losses = Losses(session)
+    if last is not None:
+        last = last._replace(lost=losses.why(last))
+    jobs_rerun.rerun(session, name, last, _now_ms(losses))
+
+
+def _now_ms(losses: Losses) -> int:
+    ahead_ms = [member.get("clock_ms") for member in losses.status["members"]]
+    return clocks.agreed_ms(time.time_ns() // 1_000_000, ahead_ms)
 
 
 def _with_losses(runs: list[tuple[str, Run]], losses: Losses) -> Iterator[tuple[str, Run]]:
     """Yield the runs, which are ordered newest first for each job, with `lost` filled in.
 
     Only the newest run of a job can record its result. An older run without a result counts as lost
-    if the next run was a retry.
+    if the next run was a retry or an extra run.
     """
     newer: dict[str, Run] = {}
     for job, run in runs:
         if job in newer:
-            lost = "it was repeated" if newer[job].retry and run.result is None else None
+            is_repeated = newer[job].retry or newer[job].is_extra
+            lost = "it was repeated" if is_repeated and run.result is None else None
         else:
             lost = losses.why(run)
         newer[job] = run
@@ -109,17 +142,20 @@ def _row(job: str, run: Run, now_ms: int, *, is_last: bool) -> Row:
         status = Cell(f"FAILED: {run.result}", "bad")
     elif run.lost is not None:
         status = Cell(f"lost: {run.lost}", "bad")
-    elif age_ms < run.every_ms:
+    elif is_running(run, now_ms):
         status, duration_ms = Cell("running"), age_ms
     else:
         status = Cell("its end is not known", "strong")
-    return [
+    row = [
         Cell(job),
         Cell(formats.moment(run.started_ms)),
         Cell(run.node),
         Cell("-" if duration_ms is None else formats.duration(duration_ms)),
         status,
     ]
+    if is_last:
+        row.append(Cell("now" if run.due_ms <= now_ms else formats.moment(run.due_ms)))
+    return row
 
 
 def _as_json(job: str, run: Run) -> dict[str, Any]:
@@ -132,6 +168,8 @@ def _as_json(job: str, run: Run) -> dict[str, Any]:
         "result": run.result,
         "lost": run.lost,
         "retry": run.retry or None,
+        "extra": run.is_extra or None,
         "every_ms": run.every_ms,
+        "overdue_ms": run.overdue_after_ms,
     }
     return {name: value for name, value in found.items() if value is not None}

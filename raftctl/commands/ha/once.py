@@ -12,6 +12,7 @@ import click
 
 from raftctl import child
 from raftctl.commands.ha import once_install
+from raftctl.commands.ha.once_install import Settings
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing import ttl
 from raftctl.parsing.completion import complete_files, complete_jobs, complete_services
@@ -22,7 +23,6 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.jobs.claims import Job
 from raftd.ha.systemd.unit import full_name
 from raftd.workloads.jobs import SUCCESS, Run
-from raftd.workloads.keys import JOBS
 
 _NOTES = """Without COMMAND, the exit status reports whether this host must run the job now:
 0 means yes, 123 means that the job has already run, and 255 means unknown.
@@ -33,7 +33,10 @@ A run counts from the moment it starts, regardless of its result. If the job or
 its host fails, the job runs again in the next period or, with --retry, the next
 time that any host starts it. Two runs can overlap if a run takes longer than
 the period, or if it is retried while its host is partitioned but still running.
-To prevent overlapping runs, make the job acquire a lock."""
+To prevent overlapping runs, make the job acquire a lock.
+
+To test or repeat a job without skipping its next regular run, first run
+`raftctl jobs NAME --rerun`."""
 
 
 class _Once(WrapperCommand):
@@ -47,6 +50,7 @@ class _Once(WrapperCommand):
     notes=_NOTES,
     examples="""
     raftctl once --install backup.service --every 20h
+    raftctl once --install weekdays.service --every 20h --overdue 4d
     raftctl once --uninstall backup.service
     raftctl once report --every 6d -- /usr/local/bin/report --weekly
     """,
@@ -67,6 +71,13 @@ class _Once(WrapperCommand):
     default=0,
     metavar="N",
     help="Let later invocations retry a failed or lost run, up to N times per period (default: 0).",
+)
+@click.option(
+    "--overdue",
+    type=ttl.seconds,
+    metavar="TIME",
+    shell_complete=ttl.complete,
+    help="Report the job as overdue if it has not run for TIME (default: twice the period).",
 )
 @click.option(
     "--install",
@@ -98,6 +109,7 @@ def once(
     command: tuple[str, ...],
     every: int | None,
     retries: int,
+    overdue: int | None,
     install: str | None,
     uninstall: str | None,
     if_installed: bool,
@@ -124,14 +136,13 @@ def once(
             raise click.UsageError("Use --dry-run only with --install or --uninstall.")
         install = install and full_name(install)
         name = name if name is not None else (install or "").removesuffix(".service")
-        check_name(name)
-        if every is None:
-            raise click.UsageError("Specify the period with --every TIME.")
+        settings = _settings(name, every, retries, overdue)
     if install is not None:
-        once_install.install(session, install, name, every, retries, dry_run=dry_run)
+        once_install.install(session, install, settings, dry_run=dry_run)
         return ExitCode.OK
     with _errors_as_255():
-        job = Job(session, name, every * 1000)
+        overdue_ms = None if overdue is None else overdue * 1000
+        job = Job(session, name, settings.every_s * 1000, overdue_ms)
         if ended:
             _end(job, f"{os.environ['INVOCATION_ID']}.", _result())
             return ExitCode.OK
@@ -144,6 +155,18 @@ def once(
             session.printer.lines([f"{name} is due and is now recorded as run: run it now"])
         return ExitCode.OK
     return _skip(name, last, has_command=bool(command))
+
+
+def _settings(name: str, every: int | None, retries: int, overdue: int | None) -> Settings:
+    check_name(name)
+    if every is None:
+        raise click.UsageError("Specify the period with --every TIME.")
+    if overdue is not None and overdue <= every:
+        raise click.UsageError(
+            f"--overdue must be longer than the period of {ttl.text(every)}. Choose slightly more"
+            " than the longest time between two scheduled runs."
+        )
+    return Settings(name, every, retries, overdue)
 
 
 def check_name(name: str) -> None:
@@ -167,7 +190,7 @@ def _not_due(name: str, last: Run) -> str:
     how = f"was lost ({last.lost})" if last.lost else f"failed ({last.result})"
     return (
         f"{message}, and that run {how}. To repeat it, use --retry {last.retry + 1}, or run"
-        f" `raftctl kv delete {JOBS}{name}` and start it again"
+        f" `raftctl jobs {name} --rerun` and start it again"
     )
 
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing import ttl
@@ -16,30 +18,45 @@ from raftd.ha.jobs.claims import Job, last_run
 from raftd.workloads.keys import JOBS
 
 
-def install(
-    session: CommandSession, unit: str, name: str, every: int, retries: int, *, dry_run: bool
-) -> None:
-    """Make `unit` start only if the job `name` is due, and print the result."""
+class Settings(NamedTuple):
+    """A job's name and options."""
+
+    name: str
+    every_s: int
+    retries: int
+    overdue_s: int | None
+
+
+def install(session: CommandSession, unit: str, job: Settings, *, dry_run: bool) -> None:
+    """Make `unit` start only if the job is due, and print the result."""
     from raftd.ha.jobs import drop_in  # noqa: PLC0415 - rarely needed
 
     discovery.find(session.node, session.socket)  # if this fails, the service would fail, too
     socket = session.socket and Path(session.socket).absolute()
     chosen = {"node": session.node, "socket": socket, "timeout": session.timeout}
     words = [f"--{option}={value}" for option, value in chosen.items() if value is not None]
-    period = ttl.text(every)
-    command = ["/usr/bin/raftctl", *words, "once", name, "--every", period]
-    command += ["--retry", str(retries)] if retries else []
+    period = ttl.text(job.every_s)
+    command = ["/usr/bin/raftctl", *words, "once", job.name, "--every", period]
+    command += ["--retry", str(job.retries)] if job.retries else []
+    command += ["--overdue", ttl.text(job.overdue_s)] if job.overdue_s else []
     path, changed, _ = drop_in.install(unit, command, dry_run=dry_run)
     if session.json:
-        result = {"file": str(path), "job": name, "changed": changed, "dry_run": dry_run}
+        result = {"file": str(path), "job": job.name, "changed": changed, "dry_run": dry_run}
         session.printer.json(result)
     elif changed and dry_run:
         session.printer.lines([f"{path}  would be written"])
     else:
         state = "written" if changed else "unchanged"
         rule = f"This host starts {unit} only if no host did so in the last {period}"
-        rule += ", or to repeat a failed run." if retries else "."
+        rule += ", or to repeat a failed run." if job.retries else "."
+        permit = shlex.join(["raftctl", *words, "jobs", job.name, "--rerun"])
         session.printer.lines([f"{path}  {state}", rule, "Do the same on the other hosts."])
+        session.printer.lines(
+            [
+                "To test the job without skipping its next regular run, run on one host:",
+                f"  {permit} && systemctl start {shlex.quote(unit)}",
+            ]
+        )
 
 
 def uninstall(session: CommandSession, unit: str, *, may_be_missing: bool, dry_run: bool) -> None:

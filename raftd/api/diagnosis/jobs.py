@@ -40,15 +40,17 @@ def _job(job: str, run: Run, now_ms: int) -> Iterator[Finding]:
     if run.lost:
         cause = (
             f"{which} has no recorded result: {run.lost}. The job may have finished or may still"
-            f" be running, so check {run.node} first. To repeat the run, delete its record and"
-            " start the job again"
+            f" be running, so check {run.node} first. To repeat the run, permit an extra run and"
+            " start the job on the same host"
         )
-        yield finding("job-lost", job, cause, _delete_command(job))
+        yield finding("job-lost", job, cause, f"raftctl jobs {quote(job)} --rerun")
     elif run.result not in {None, SUCCESS}:
         command = f"journalctl --since @{run.started_ms // 1000}"
         yield finding("job-failed", job, f"{which} failed: {run.result}", command, run.node)
     if jobs.is_overdue(run, now_ms):
         cause = f"the job has not run for {age}; its period is {duration(run.every_ms)}"
+        if run.overdue_ms is not None:
+            cause += f", and it is overdue after {duration(run.overdue_ms)}"
         yield finding("job-overdue", job, cause, "systemctl list-timers --all")
     elif jobs.is_in_the_future(run, now_ms, run.every_ms):
         cause = f"the job cannot run: a wrong clock puts its last start {age} in the future"

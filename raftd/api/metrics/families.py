@@ -51,6 +51,7 @@ HELP = {
     "jobs": "Number of jobs that have run at least once.",
     "job_last_start_timestamp_seconds": "Unix time at which the last run of the job started.",
     "job_period_seconds": "How often the job should run.",
+    "job_overdue_after_seconds": "How long after its last start the job is overdue.",
     "job_failed": "Whether the last run of the job failed.",
     "findings": "Number of findings, by severity.",
     "finding": "1 for each finding. raftctl doctor shows its cause and remedy.",

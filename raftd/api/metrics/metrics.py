@@ -149,4 +149,5 @@ def _add_workloads(
     for job, run in workloads.jobs.items():  # the label "job" is Prometheus' own
         samples.add("job_last_start_timestamp_seconds", run.started_ms / 1000, name=job)
         samples.add("job_period_seconds", run.every_ms / 1000, name=job)
+        samples.add("job_overdue_after_seconds", run.overdue_after_ms / 1000, name=job)
         samples.add("job_failed", run.has_failed, name=job)

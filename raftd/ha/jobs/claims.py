@@ -3,7 +3,8 @@
 The key raftd/jobs/NAME holds the job's last run as JSON. A host claims the next run with a
 compare-and-swap on this key, so no two hosts can claim the same run. The result of a run is written
 to the same key, whose history therefore shows the earlier runs. A retry of a failed run belongs to
-the same period, so it does not delay the next run.
+the same period, so it does not delay the next run. The same applies to an extra run (see
+`permits`), even if that period is already over.
 
 The leader's clock decides whether the next run is due. If it is far from the clocks of most hosts,
 their time is used instead. A host whose own clock disagrees with most hosts runs no job.
@@ -24,6 +25,7 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import encoding, keys
 from raftd.ha.cluster.session import Session
 from raftd.ha.jobs import losses
+from raftd.ha.jobs.permits import Permits
 from raftd.workloads import clocks, jobs
 from raftd.workloads.jobs import Run
 from raftd.workloads.keys import JOBS
@@ -51,10 +53,13 @@ class Job:
     After a transient error, such as a missing quorum, the methods retry for a tenth of the period,
     up to 30 seconds. --timeout overrides this time."""
 
-    def __init__(self, session: Session, name: str, every_ms: int) -> None:
+    def __init__(
+        self, session: Session, name: str, every_ms: int, overdue_ms: int | None = None
+    ) -> None:
         self._session = session
         self._name = name
         self._every_ms = every_ms
+        self._overdue_ms = overdue_ms
         own = session.timeout
         self._retry_s = min(_MAX_RETRY_S, every_ms / 10_000) if own is None else own
 
@@ -64,32 +69,38 @@ class Job:
         A failed run is retried up to `retries` times per period. Set `waits` if this process waits
         for the run to finish.
 
-        Returns None if this host must run the job now. If it is not due yet, returns the last run.
+        Returns None if this host must run the job now. If it is not due yet, and this host has no
+        permit for an extra run, returns the last run.
         Raises Failure if that cannot be determined.
         """
+        permits = Permits(self._session, self._name)
 
         def attempt() -> Run | None:
+            start = permits.start  # It needs the node's socket, which may not exist yet.
             while True:
                 last = last_run(self._session, self._name)
                 if last is not None and last.id == run:
                     return None  # an earlier attempt succeeded, but its response was lost
                 known = losses.Losses(self._session)
                 now_ms, is_leaders = self._time_ms(known.status)
-                record = {"run": run, "every_ms": self._every_ms, "started_ms": now_ms}
-                record["boot"] = compact_boot_id()
+                record = self._regular(run, now_ms, waits=waits)
                 if not is_leaders:  # raftctl 0.2 would take the time of the log entry
                     record["period_began_ms"] = now_ms
-                if waits:
-                    record["process"] = losses.this_process()
-                if last is not None and not self._is_due(last, now_ms):
+                if last is not None:
+                    check_start_time(self._name, last, now_ms, self._every_ms)
+                if start.is_extra(last):
+                    record |= _extra(last)
+                elif last is not None and (start.repeats(last) or not self._is_due(last, now_ms)):
                     last = last._replace(lost=known.why(last))
                     if not last.has_failed or last.retry >= retries:
                         return last
-                    record |= _period(last, last.retry + 1)
+                    record |= _retry(last)
                 if self._replace(last, record):
                     return None
 
-        return self._with_retries(attempt)
+        skipped_for = self._with_retries(attempt)
+        permits.use()
+        return skipped_for
 
     def end(self, run: str, result: str) -> None:
         """Record the result of the run whose ID begins with `run`, unless a newer run exists."""
@@ -112,6 +123,16 @@ class Job:
         origin = {"node": last.node, "ended_ms": last.ended_ms}
         self._replace(last, _ended(last, last.result) | origin, lease=lease)
 
+    def _regular(self, run: str, now_ms: int, *, waits: bool) -> dict[str, Any]:
+        """Return the record of a run that begins a new period."""
+        record = {"run": run, "every_ms": self._every_ms, "started_ms": now_ms}
+        record["boot"] = compact_boot_id()
+        if waits:
+            record["process"] = losses.this_process()
+        if self._overdue_ms is not None:
+            record["overdue_ms"] = self._overdue_ms
+        return record
+
     def _with_retries(self, attempt: Callable[[], T]) -> T:
         end = time.monotonic() + self._retry_s
         while True:
@@ -126,11 +147,6 @@ class Job:
             time.sleep(_PAUSE_S)
 
     def _is_due(self, last: Run, now_ms: int) -> bool:
-        if jobs.is_in_the_future(last, now_ms, self._every_ms):
-            raise Failure(
-                f"the last run has a start time in the future, {formats.moment(last.started_ms)};"
-                f" if the clocks are now correct, run `raftctl kv delete {JOBS}{self._name}`"
-            )
         return now_ms - last.period_began_ms >= self._every_ms
 
     def _time_ms(self, status: Status) -> tuple[int, bool]:
@@ -174,9 +190,42 @@ class Job:
         return self._session.call(f"{KV}.Txn", parameters, changes=True)["succeeded"] is True
 
 
+def check_start_time(name: str, last: Run, now_ms: int, every_ms: int) -> None:
+    """Raise Failure if a wrong clock makes it impossible to tell whether the job is due."""
+    if jobs.is_in_the_future(last, now_ms, every_ms):
+        raise Failure(
+            f"the last run has a start time in the future, {formats.moment(last.started_ms)};"
+            f" if the clocks are now correct, run `raftctl kv delete {JOBS}{name}`"
+        )
+
+
+def _extra(last: Run | None) -> dict[str, Any]:
+    """Return the fields of an extra run, which leaves the schedule as it is after `last`."""
+    if last is None:
+        # No regular run has begun a period, so the first one stays due with any --every.
+        return {"extra": True, "period_began_ms": 0}
+    period = {"period_began_ms": last.period_began_ms, "retry": last.retry}
+    return _schedule(last) | period | {"extra": True}
+
+
+def _retry(last: Run) -> dict[str, int]:
+    fields = _period(last, last.retry + 1)
+    if last.is_extra:
+        fields["extra"] = True
+    return fields
+
+
 def _ended(run: Run, result: str) -> dict[str, Any]:
-    record = {"run": run.id, "every_ms": run.every_ms, "started_ms": run.started_ms}
+    record: dict[str, Any] = {"run": run.id, **_schedule(run), "started_ms": run.started_ms}
+    if run.is_extra:
+        record["extra"] = True
     return record | _period(run, run.retry) | {"result": result}
+
+
+def _schedule(run: Run) -> dict[str, int]:
+    if run.overdue_ms is None:
+        return {"every_ms": run.every_ms}
+    return {"every_ms": run.every_ms, "overdue_ms": run.overdue_ms}
 
 
 def _period(run: Run, retry: int) -> dict[str, int]:

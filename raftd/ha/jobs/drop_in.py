@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
+from raftd.ha.base.plain_files import text_of
 from raftd.ha.base.programs import RELOAD_S, run
 from raftd.ha.systemd.unit import check_loaded
 
@@ -91,8 +92,20 @@ def uninstall(unit: str, *, dry_run: bool) -> Change:
         with suppress(OSError):  # the directory contains other files
             path.parent.rmdir()
         run("systemctl", "daemon-reload", timeout_s=RELOAD_S)
+    return Change(path, changed=True, job=_job_in(text))
+
+
+def units_of(job: str) -> list[str]:
+    """Return the services on this host whose drop-in names the job."""
+    pattern = Path(_PATH.format("*"))
+    paths = pattern.parent.parent.glob(f"*.d/{pattern.name}")
+    folders = [path.parent.name for path in paths if _job_in(text_of(str(path))) == job]
+    return sorted(folder.removesuffix(".d") for folder in folders)
+
+
+def _job_in(text: str) -> str | None:
     job = re.search(r" once ([\w:.@-]+) --every ", text)
-    return Change(path, changed=True, job=job[1] if job else None)
+    return job[1] if job else None
 
 
 def _cannot(do: str, path: Path, error: OSError) -> Failure:

@@ -81,3 +81,42 @@ def test_a_job_fails_instead_of_being_skipped_if_raftctl_cannot_run(host: Machin
     host.run("raftctl", "once", "--uninstall", "backup.service")
     result(host)
     assert host.journal("--output=cat").count("the job runs") == 2
+
+
+def test_an_extra_run_of_a_service_leaves_the_regular_run_to_its_timer(host: Machine) -> None:
+    def wait_for_runs(count: int) -> dict:
+        host.until(f"test $(raftctl jobs backup -o json | grep -c result) = {count}")
+        host.until("systemctl show -P ActiveState backup | grep -Ex 'inactive|failed'")
+        assert host.journal("--output=cat").count("the job runs") == count
+        return json.loads(host.sh("raftctl jobs -o json"))
+
+    host.run("systemctl", "start", "raftd@node1")
+    host.until("raftctl kv put a b")
+    host.write("/etc/systemd/system/backup.service", SERVICE + "Restart=on-failure\n")
+    host.write("/etc/systemd/system/backup.timer", TIMER)
+    host.sh("sed -i '1i [Unit]\\nStartLimitIntervalSec=0' /etc/systemd/system/backup.service")
+    host.run("systemctl", "daemon-reload")
+    command = "raftctl once --install backup --every 20h --retry 1 --overdue 4d"
+    test_command = host.sh(command).splitlines()[-1]
+    assert json.loads(host.sh(f"{command} -o json"))["changed"] is False
+
+    # The test fails, and Restart= retries it once. Neither run begins a period.
+    host.run("sh", "-c", test_command, check=False)
+    tested = wait_for_runs(2)
+    assert (tested["extra"], tested["overdue_ms"]) == (True, 4 * 86_400_000)
+    assert host.sh("raftctl jobs").split()[-1] == "now"
+
+    # The timer leaves a permit alone.
+    host.sh("raftctl jobs backup --rerun; systemctl start backup.timer")
+    regular = wait_for_runs(4)
+    assert "extra" not in regular
+    assert result(host) == "exec-condition", "the regular run has ended the permit"
+
+    assert "`systemctl start backup.service`" in host.sh("raftctl jobs backup --rerun")
+    host.run("systemctl", "start", "backup", check=False)
+    repeated = wait_for_runs(5)
+    assert (repeated["extra"], repeated["due_ms"]) == (True, regular["due_ms"])
+    refused = host.run(
+        "sh", "-c", "runuser -u daemon -g raftd -- raftctl jobs backup --rerun", check=False
+    )
+    assert (refused.returncode, "use sudo" in refused.stderr) == (7, True)

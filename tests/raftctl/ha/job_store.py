@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 from typing import Any
 
 import pytest
 
+from raftctl.commands.ha import jobs
 from raftd.ha.cluster.encoding import from_wire
-from raftd.ha.jobs import claims
+from raftd.ha.jobs import claims, drop_in, permits
 from tests.raftctl.clock import Clock
-from tests.raftd.client.answers import base64, event
+from tests.raftd.client.answers import base64, event, item
 from tests.support import canned
 from tests.support.fake_daemon import AnswerTable, Error, InProcessDaemon, Parameters
 
@@ -30,6 +32,7 @@ class Store:
         self.ahead_ms: int | None = 0
         self.others_ahead_ms: tuple[int, ...] = ()
         self.events: list[dict[str, Any]] = []
+        daemon.answers["Range"] = self.range
         daemon.answers.update(History=self.history, Txn=self.txn, GetStatus=self.status)
 
     def put(self, value: str | None) -> None:
@@ -44,6 +47,10 @@ class Store:
 
     def history(self, asked: Parameters) -> Parameters:
         return {"events": self.events[: asked["limit"]], "more": False, "trimmed": 0}
+
+    def range(self, asked: Parameters) -> Parameters:
+        is_for_jobs = from_wire(asked["prefix"]) == b"raftd/jobs/"
+        return {"items": [item("raftd/jobs/backup")] if is_for_jobs else [], "more": False}
 
     def txn(self, asked: Parameters) -> Parameters:
         (put,) = asked["then"]
@@ -71,10 +78,13 @@ class Store:
 
 
 @pytest.fixture
-def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
+def clock(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Clock:
     clock = Clock()
-    monkeypatch.setattr(claims, "time", clock)
-    monkeypatch.delenv("INVOCATION_ID", raising=False)
+    for module in (claims, permits, jobs):
+        monkeypatch.setattr(module, "time", clock)
+    monkeypatch.setattr(drop_in, "_PATH", f"{tmp_path}/{{}}.d/once.conf")
+    for name in ("INVOCATION_ID", "TRIGGER_UNIT"):
+        monkeypatch.delenv(name, raising=False)
     return clock
 
 

@@ -54,7 +54,7 @@ def answers(daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch) -> None:
 def test_the_table_shows_the_last_run_of_each_job_and_overdue_jobs(
     raftctl: Raftctl, golden: Golden
 ) -> None:
-    golden.check("jobs", raftctl("jobs", columns=100).text, columns=100)
+    golden.check("jobs", raftctl("jobs", columns=110).text, columns=110)
 
 
 def test_a_job_name_lists_the_last_runs_of_that_job(raftctl: Raftctl, golden: Golden) -> None:

@@ -41,7 +41,6 @@ class Systemd:
 @pytest.fixture
 def systemd(store, monkeypatch, tmp_path):
     systemd = Systemd(tmp_path / "backup.service.d" / "once.conf")
-    monkeypatch.setattr(drop_in, "_PATH", f"{tmp_path}/{{}}.d/once.conf")
     monkeypatch.setattr(drop_in, "run", systemd.run)
     return systemd
 
@@ -92,6 +91,15 @@ def test_a_dry_run_reports_a_change_but_makes_none(raftctl, store, systemd, chan
     assert changed(*INSTALL, "--dry-run") is False
     assert changed(*UNINSTALL, "--dry-run") is True
     assert (systemd.reloads, systemd.file.exists(), len(store.events)) == (1, True, 1)
+
+
+def test_install_keeps_overdue_and_shows_a_safe_test(raftctl, systemd):
+    done = raftctl(*INSTALL, "--overdue", "96h", "--node", "node1")
+    assert "once backup --every 20h --overdue 4d ||" in systemd.loaded
+    test = "raftctl --node=node1 jobs backup --rerun && systemctl start backup.service"
+    assert done.text.splitlines()[-1].strip() == test
+    assert "`systemctl start backup.service`" in raftctl("jobs", "backup", "--rerun").text
+    assert "systemctl" not in raftctl("jobs", "other", "--rerun").text
 
 
 @pytest.mark.parametrize("option", ["--dry-run", "--if-installed"])

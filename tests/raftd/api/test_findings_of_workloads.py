@@ -78,6 +78,9 @@ async def test_each_record_of_a_job_has_its_finding(autojump_clock, tmp_path):
             result="exit status 1",
             started_ms=int((NOON + trio.current_time()) * 1000),
         )
+        now_ms = int((NOON + trio.current_time()) * 1000)
+        for job, overdue_ms in (("weekdays", 4 * 10**6), ("strict", 10**6 + 1)):
+            await record("n1", job, result="success", started_ms=now_ms, overdue_ms=overdue_ms)
         await record("n1", "runs", process=losses.this_process())
         await record("n1", "killed", process=gone)
         await record("n2", "it's rebooted", boot="a")
@@ -94,14 +97,16 @@ async def test_each_record_of_a_job_has_its_finding(autojump_clock, tmp_path):
             *(("job-lost", job) for job in ("it's rebooted", "killed")),
         ]
         assert seen["job-failed", "failed"].host == "n2"
-        assert seen["job-lost", "it's rebooted"].command.endswith("""it'"'"'s rebooted'""")
+        assert seen["job-lost", "it's rebooted"].command.endswith("""'"'"'s rebooted' --rerun""")
         await cluster.crash("n3")
         await trio.sleep(20)
-        later(cluster, 2000)
-        assert (await found(cluster["n1"])).keys() >= {
-            ("job-lost", "silent"),
-            ("job-overdue", "fine"),
-        }
+        later(cluster, 1000)
+        seen = await found(cluster["n1"])
+        assert [job for code, job in seen if code == "job-overdue"] == ["strict"]
+        later(cluster, 1000)
+        seen = await found(cluster["n1"])
+        assert seen.keys() >= {("job-lost", "silent"), ("job-overdue", "fine")}
+        assert ("job-overdue", "weekdays") not in seen
 
 
 async def test_a_stuck_reboot_blocks_the_others(autojump_clock, tmp_path):
