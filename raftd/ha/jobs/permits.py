@@ -20,10 +20,11 @@ from typing import NamedTuple
 
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.base.plain_files import remove, replace_file, text_of
-from raftd.ha.base.programs import run
+from raftd.ha.base.plain_files import remove, replace_file
+from raftd.ha.base.programs import ProgramFailed
 from raftd.ha.cluster import discovery
 from raftd.ha.cluster.session import Session
+from raftd.ha.jobs import own_service
 from raftd.workloads.jobs import Run
 
 VALID_MS = 600_000
@@ -72,17 +73,14 @@ class Permits:
     def start(self) -> Start:
         """What is known about the start that runs this process. Raises Failure."""
         socket = self._socket()
-        is_scheduled = os.environ.get("TRIGGER_UNIT", "").endswith(".timer")
-        marker = self._path(socket, "extra")
-        invocation = _read(marker, socket)
-        is_restart = False
-        try:
-            is_restart = not is_scheduled and _is_restart_after(invocation)
-        finally:
-            if invocation and not is_restart:
-                with suppress(OSError):
-                    remove(marker)
-        return Start(None if is_scheduled else self._permit(socket), is_restart)
+        is_restart = self._is_restart(socket)
+        permit = self._permit(socket)
+        if permit is not None:
+            # If systemd cannot be asked, the start uses the permit, as a start by cron does.
+            with suppress(ProgramFailed):
+                if own_service.is_started_by_timer():
+                    permit = None
+        return Start(permit, is_restart)
 
     def use(self) -> None:
         """Remove the permit that this start has found, and remember which service has used it."""
@@ -93,6 +91,21 @@ class Permits:
             remove(self._path(socket, "rerun"))
             if invocation := os.environ.get("INVOCATION_ID"):
                 replace_file(self._path(socket, "extra"), invocation.encode(), 0o644, sync=False)
+
+    def _is_restart(self, socket: str) -> bool:
+        marker = self._path(socket, "extra")
+        invocation = _read(marker, socket)
+        if not invocation:
+            return False
+        is_restart = False
+        try:
+            if invocation != os.environ.get("INVOCATION_ID"):
+                is_restart = own_service.is_restarted()
+        finally:
+            if not is_restart:  # also after an error, which then fails only one start
+                with suppress(OSError):
+                    remove(marker)
+        return is_restart
 
     def _permit(self, socket: str) -> str | None:
         until, _, last_id = _read(self._path(socket, "rerun"), socket).partition(" ")
@@ -127,20 +140,3 @@ def _read(path: str, socket: str) -> str:
         if _is_administrator(os.fstat(file.fileno()).st_uid, socket):
             return os.read(file.fileno(), _MAX_BYTES).decode(errors="replace")
     return ""
-
-
-def _is_restart_after(invocation: str) -> bool:
-    """Return whether this process runs in a later invocation, which Restart= has caused."""
-    own = os.environ.get("INVOCATION_ID")
-    if not invocation or not own or own == invocation:
-        return False
-    unit = _own_service()
-    if unit is None:
-        return False
-    restarts = run("systemctl", "show", "-P", "NRestarts", "--", unit).strip()
-    return restarts not in {"", "0"}
-
-
-def _own_service() -> str | None:
-    groups = text_of("/proc/self/cgroup").replace("\n", "/").split("/")
-    return next((group for group in reversed(groups) if group.endswith(".service")), None)

@@ -15,7 +15,7 @@ from raftd.ha.cluster.session import Session
 from raftd.ha.jobs import permits
 from tests.compatibility.upgrade import history
 from tests.raftctl.conftest import fake_node, raftctl, surroundings
-from tests.raftctl.ha.job_store import HOUR_MS, clock, store
+from tests.raftctl.ha.job_store import HOUR_MS, Service, clock, store
 
 __all__ = ["clock", "fake_node", "raftctl", "store", "surroundings"]
 
@@ -48,10 +48,9 @@ class Hosts:
         self._patch = monkeypatch
         self._old_claims = old_claims
         self._retries = retries
-        self._starts = 0
+        self._service = Service(monkeypatch)
         self._host = None
         monkeypatch.setattr(permits.Permits, "_path", self._path)
-        monkeypatch.setattr(permits, "run", lambda *_: "0")
 
     def _path(self, socket, kind):
         return f"{socket}.{kind}-{self._host}"
@@ -60,19 +59,16 @@ class Hosts:
         self._host = host
         return self._raftctl("jobs", "backup", "--rerun").code
 
-    def start(self, host, result, trigger=""):
+    def start(self, host, result, *, by_timer=False):
         """Return whether the job ran. With the result None, its host is removed during the run."""
         self._host = host
-        self._starts += 1
-        invocation = f"start{self._starts}"
+        invocation = self._service.begin(by_timer=by_timer)
         if host == OLD_HOST:
             job = self._old_claims.Job(Session(), "backup", 20 * HOUR_MS)
             has_run = job.claim(f"{invocation}.", retries=self._retries) is None
             if result is not None:
                 job.end(f"{invocation}.", result)
             return has_run
-        self._patch.setenv("INVOCATION_ID", invocation)
-        self._patch.setenv("TRIGGER_UNIT", trigger)
         words = f"once backup --every 20h --overdue 74h --retry {self._retries}".split()
         done = self._raftctl(*words)
         assert done.code in {0, ExitCode.NOT_DUE}, done.err
@@ -89,7 +85,7 @@ def night(hosts, store, rng, retries):
     for host in up:
         result = rng.choice(["success", "success", "timeout", None])
         should_run = not results or (results[-1] != "success" and len(results) <= retries)
-        assert hosts.start(host, result, "backup.timer") == should_run, (host, up, results)
+        assert hosts.start(host, result, by_timer=True) == should_run, (host, up, results)
         if should_run:
             results.append(result)
             if result is None:

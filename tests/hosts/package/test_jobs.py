@@ -92,9 +92,9 @@ def test_an_extra_run_of_a_service_leaves_the_regular_run_to_its_timer(host: Mac
 
     host.run("systemctl", "start", "raftd@node1")
     host.until("raftctl kv put a b")
-    host.write("/etc/systemd/system/backup.service", SERVICE + "Restart=on-failure\n")
+    service = f"[Unit]\nStartLimitIntervalSec=0\n{SERVICE}Restart=on-failure\n"
+    host.write("/etc/systemd/system/backup.service", service)
     host.write("/etc/systemd/system/backup.timer", TIMER)
-    host.sh("sed -i '1i [Unit]\\nStartLimitIntervalSec=0' /etc/systemd/system/backup.service")
     host.run("systemctl", "daemon-reload")
     command = "raftctl once --install backup --every 20h --retry 1 --overdue 4d"
     test_command = host.sh(command).splitlines()[-1]

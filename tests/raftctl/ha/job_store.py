@@ -10,7 +10,7 @@ import pytest
 
 from raftctl.commands.ha import jobs
 from raftd.ha.cluster.encoding import from_wire
-from raftd.ha.jobs import claims, drop_in, permits
+from raftd.ha.jobs import claims, drop_in, own_service, permits
 from tests.raftctl.clock import Clock
 from tests.raftd.client.answers import base64, event, item
 from tests.support import canned
@@ -77,14 +77,39 @@ class Store:
         return {"status": canned.healthy() | {"members": members}}
 
 
+class Service:
+    """What systemd reports about the service in which `raftctl once` runs."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self._monkeypatch = monkeypatch
+        self._starts = 0
+        self._properties: dict[str, str] = {}
+        monkeypatch.setattr(own_service, "text_of", lambda _: "0::/system.slice/backup.service\n")
+        monkeypatch.setattr(own_service, "run", self._show)
+
+    def begin(self, *, by_timer: bool = False, restarts: int = 0) -> str:
+        """Begin a new invocation, and return its ID."""
+        self._starts += 1
+        invocation = f"start{self._starts}"
+        self._monkeypatch.setenv("INVOCATION_ID", invocation)
+        self._properties = {
+            "NRestarts -- backup.service": str(restarts),
+            "TriggeredBy -- backup.service": "backup.path backup.timer",
+            "SubState -- backup.timer": "running" if by_timer else "waiting",
+        }
+        return invocation
+
+    def _show(self, *words: str) -> str:
+        return self._properties[" ".join(words[3:])] + "\n"
+
+
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Clock:
     clock = Clock()
     for module in (claims, permits, jobs):
         monkeypatch.setattr(module, "time", clock)
     monkeypatch.setattr(drop_in, "_PATH", f"{tmp_path}/{{}}.d/once.conf")
-    for name in ("INVOCATION_ID", "TRIGGER_UNIT"):
-        monkeypatch.delenv(name, raising=False)
+    monkeypatch.delenv("INVOCATION_ID", raising=False)
     return clock
 
 

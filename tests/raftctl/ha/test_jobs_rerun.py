@@ -9,8 +9,8 @@ import pytest
 from raftctl import child
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.programs import ProgramFailed
-from raftd.ha.jobs import permits
-from tests.raftctl.ha.job_store import HOUR_MS, NO_QUORUM, OTHER_RUN, clock, store
+from raftd.ha.jobs import own_service
+from tests.raftctl.ha.job_store import HOUR_MS, NO_QUORUM, OTHER_RUN, Service, clock, store
 
 __all__ = ["clock", "store"]
 
@@ -117,9 +117,10 @@ def test_the_slower_of_two_hosts_with_permits_begins_no_period(raftctl, store, s
 
 def test_a_timer_makes_the_regular_run_despite_a_permit(raftctl, starts, monkeypatch):
     raftctl(*RERUN)
-    monkeypatch.setenv("TRIGGER_UNIT", "backup.timer")
+    service = Service(monkeypatch)
+    service.begin(by_timer=True)
     assert starts()
-    monkeypatch.delenv("TRIGGER_UNIT")
+    service.begin()
     assert not starts()
 
 
@@ -150,12 +151,10 @@ def test_an_extra_run_neither_uses_nor_renews_retries(raftctl, starts):
 @pytest.fixture
 def service_starts(starts, monkeypatch):
     """Like `starts`, but in a service for which systemd reports NRestarts=`restarts`."""
-    invocations = iter(range(100))
-    monkeypatch.setattr(permits, "text_of", lambda _: "0::/system.slice/backup.service\n")
+    service = Service(monkeypatch)
 
     def start(*options, restarts, status):
-        monkeypatch.setenv("INVOCATION_ID", f"id{next(invocations)}")
-        monkeypatch.setattr(permits, "run", lambda *_: f"{restarts}\n")
+        service.begin(restarts=restarts)
         return starts(*options, status=status)
 
     return start
@@ -190,7 +189,7 @@ def test_a_start_fails_once_if_systemd_cannot_be_asked(raftctl, service_starts, 
     raftctl(*RERUN)
     service_starts(restarts=0, status=1)
     monkeypatch.setenv("INVOCATION_ID", "next")
-    monkeypatch.setattr(permits, "run", fail)
+    monkeypatch.setattr(own_service, "run", fail)
     assert [raftctl(*NIGHTLY).code for _ in range(2)] == [ExitCode.CANNOT_TELL, 0]
 
 

@@ -86,6 +86,7 @@ async def test_every_metric_has_a_value_and_no_keys(autojump_clock, tmp_path):
         "watchers": 1,
         "leases": 1,
         "jobs": 2,
+        'job_overdue_after_seconds a"\\b': 120,
         "unit_running a": 1,
         "unit_running b": 1,
         "unit_running c": 0,
