@@ -15,6 +15,7 @@ import pytest
 
 from tests.compatibility.upgrade import history
 from tests.hosts.package import debian, earlier
+from tests.hosts.package.ansible import Site
 from tests.hosts.package.hosts import Hosts
 from tests.hosts.package.machine import Machine
 from tests.hosts.package.services import SERVICES
@@ -148,3 +149,10 @@ def servers(with_tools, shared, tmp_path):
     with Hosts.boot(with_tools, shared, tmp_path) as hosts:
         hosts.form_cluster("--trust-network")
         yield hosts
+
+
+@pytest.fixture
+def site(system, shared, tmp_path):
+    """Three hosts without the package, and a control host with Ansible and the example."""
+    with Site.boot(system, shared, tmp_path) as site:
+        yield site

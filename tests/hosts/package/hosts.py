@@ -159,6 +159,17 @@ class Hosts(Mapping[str, Machine]):
     def power_on(self, node: str) -> None:
         self[node].power_on()
 
+    @contextmanager
+    def reinstalled(self, node: str, shared: Path, log: Path) -> Iterator[Machine]:
+        """Replace the host with a new one that has the same address, but none of its changes."""
+        old = self[node]
+        self.power_off(node)
+        old.stop()
+        with Machine(old.root, shared, log, network=self.network, name=node) as machine:
+            set_address(machine, ADDRESSES[node])
+            self._machines[node] = machine
+            yield machine
+
     def leader(self) -> str:
         """The newest leader that any host knows."""
         end = time.monotonic() + DEADLINE_S

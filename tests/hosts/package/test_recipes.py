@@ -1,6 +1,6 @@
 """Runs the commands of docs/tutorials/getting-started.md and docs/install/recipes.md.
 
-Patroni's recipe is in test_patroni.py.
+Patroni's recipe is in test_patroni.py, and the Ansible playbooks are in test_ansible*.py.
 """
 
 import json
@@ -15,28 +15,23 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import pytest
 
 from tests.hosts.package import debian
+from tests.hosts.package.ansible import PACKAGES
 from tests.hosts.package.elected import moves_from
 from tests.hosts.package.hosts import ADDRESSES, CLIENT, Hosts
 from tests.hosts.package.pages import DOCS, follow, recipe
 
 pytestmark = pytest.mark.long
 
-PACKAGES = ("ansible-core", "python3-apt", "openssh-server", "rsync", "curl", "iproute2", "nginx")
 PUBLIC = "203.0.113.10"
 
 
 @pytest.fixture
-def fresh_hosts(system, shared, tmp_path):
+def hosts(system, shared, tmp_path):
     tree = debian.system(system.name.partition("-")[0], *PACKAGES)
     with Hosts.boot(tree, shared, tmp_path) as hosts:
+        for host in hosts.values():
+            host.sh("dpkg -i /shared/raftd.deb")
         yield hosts
-
-
-@pytest.fixture
-def hosts(fresh_hosts):
-    for host in fresh_hosts.values():
-        host.sh("dpkg -i /shared/raftd.deb")
-    return fresh_hosts
 
 
 def test_the_service_of_the_getting_started_tutorial_moves_and_fails_over(system, shared, tmp_path):
@@ -72,27 +67,41 @@ def test_two_servers_fail_over_with_a_third_host_that_only_votes(hosts):
     hosts["node1"].until("raftctl kv put a b && bash -c ': </dev/tcp/192.0.2.10/22'")
 
 
-def test_ansible_changes_nothing_the_second_time_and_logs_no_token(fresh_hosts):
-    hosts, control = fresh_hosts, fresh_hosts["node1"]
-    control.sh("cd /root; cp /shared/raftd.deb .; ssh-keygen -q -N '' -t ed25519 -f key")
-    key = control.sh("cat /root/key.pub")
-    for node, host in hosts.items():
-        host.sh(f"mkdir -p /root/.ssh; echo {key} >/root/.ssh/authorized_keys")
-        control.until(f"ssh-keyscan {ADDRESSES[node]} | grep . >>/root/.ssh/known_hosts")
-    variables = (
-        "; export LC_ALL=C.UTF-8 ANSIBLE_PRIVATE_KEY_FILE=/root/key ANSIBLE_VERBOSITY=4"
-        " ANSIBLE_LOG_PATH=/root/log"
-    )
-    said = follow(recipe("Three hosts with Ansible"), hosts, variables)
-    control.until("raftctl status --check | grep 'OK.*tolerates'")
-    assert control.sh("raftctl members | grep -cE 'leader|follower'") == "3"
-    assert "Join" in said
-    assert moves_from("none", control) == "node1"
-    assert "nginx" in hosts["node3"].sh("curl --silent --fail http://192.0.2.10/")
-    for text in (said, control.sh("cat /root/log"), *(h.whole_journal() for h in hosts.values())):
-        assert text and "raftd1_" not in text
-    again = follow(recipe("Three hosts with Ansible"), hosts, variables)
-    assert again.partition("PLAY RECAP")[2].count("changed=0 ") == 3
+def test_the_dns_address_answers_over_udp_before_and_after_a_failover(system, shared, tmp_path):
+    packages = ("unbound", "dns-root-data", "bind9-dnsutils", "iproute2")
+    tree = debian.system(system.name.partition("-")[0], *packages)
+    with Hosts.boot(tree, shared, tmp_path) as hosts:
+        for host in hosts.values():
+            host.sh("dpkg -i /shared/raftd.deb")
+        hosts.form_cluster("--tokens")
+        follow(recipe("A DNS server"), hosts)
+        first, _, client = hosts.values()
+        dig = "dig +notcp +ignore +tries=1 +time=1 @192.0.2.10"
+        query = f"{dig} +short www.home.arpa"
+        client.until("raftctl status --check")
+        assert moves_from("none", client) == "node1"
+        assert client.sh(query) == "192.0.2.80"
+        assert "status: REFUSED" in client.sh(f"{dig} example.net")
+        assert first.sh("unbound-control dump_infra") == "", "it has contacted a name server"
+
+        first.sh("systemctl stop unbound")
+        assert moves_from("node1", client) == "node2"
+        assert client.until(query) == "192.0.2.80"
+        first.sh("systemctl start unbound")
+        first.until("raftctl status --check")
+        hosts.power_off("node2")
+        holder = moves_from("node2", client)
+        holder_host, client = (first, client) if holder == "node1" else (client, first)
+        assert client.until(query) == "192.0.2.80"
+
+        # docs/ha/addresses.md: a socket on all addresses replies from the wrong address.
+        file = "/etc/unbound/unbound.conf.d/local-zone.conf"
+        holder_host.sh(f"raftctl units hold 192.0.2.10; sed -i /interface:/d {file}")
+        holder_host.sh(f"echo 'interface: 0.0.0.0' >>{file}; systemctl restart unbound")
+        assert client.sh(f"{query} +tcp") == "192.0.2.80"
+        assert client.run(*query.split(), check=False).returncode == 9  # no reply
+        holder_host.sh(f"echo 'interface-automatic: yes' >>{file}; systemctl restart unbound")
+        assert client.sh(query) == "192.0.2.80"
 
 
 @contextmanager

@@ -1,0 +1,25 @@
+# The Debian packages that the services and jobs need, without versions or virtual packages.
+raftd_packages: [nginx]
+
+# The elected services and floating addresses. The options are those of `raftctl units add`.
+raftd_services:
+  - unit: nginx
+    options:
+      - --address=192.0.2.10/24
+      - --check=http://localhost/
+
+# To remove a service or an address, delete it above and list it here, as in [nginx, 192.0.2.11].
+raftd_removed_services: []
+
+# The jobs. NAME.service and NAME.timer come from the directory "files", or from a package.
+# The options are those of `raftctl once --install`.
+raftd_jobs:
+  - name: report
+    options:
+      - --every=20h
+
+# To remove a job, delete it above and list it here, as in [report].
+raftd_removed_jobs: []
+
+# When hosts may reboot automatically after an update, as in "02:00-05:00".
+raftd_reboot_window: never

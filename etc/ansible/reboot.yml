@@ -1,0 +1,68 @@
+# Reboots the hosts that have /run/reboot-required, one at a time. To reboot all hosts, add
+# `-e reboot_all=true`. See "Rolling reboot" in install/ansible.md in raftd's manual.
+
+- name: Reboot one host at a time
+  hosts: raftd
+  gather_facts: false
+  serial: 1
+  any_errors_fatal: true
+  vars:
+    reboot_all: false
+    turn_wait_seconds: 600  # for other hosts, jobs and standbys, before the reboot
+    boot_wait_seconds: 600  # for SSH, after the reboot
+    health_wait_seconds: 300  # for the node and the health checks, and again for the agents
+    list_units: raftctl units --output=json
+    # The units that this host runs or could run, according to the output in `units`.
+    own_units: |
+      {% for unit in units.stdout_lines | map('from_json') %}
+      {% set standbys = unit.standbys | selectattr('works') | map(attribute='node') | list %}
+      {% if inventory_hostname in [unit.node] + standbys %}
+      {{ unit.unit }}
+      {% endif %}
+      {% endfor %}
+  tasks:
+    - name: Check whether the host needs a reboot
+      stat: {path: /run/reboot-required}
+      register: required
+
+    - name: List the services
+      command: "{{ list_units }}"
+      check_mode: false
+      changed_when: false
+      register: units
+
+    - name: Remember the host's services
+      set_fact:
+        units_before: "{{ own_units.split() }}"
+
+    # `raftctl reboot` refuses if the quorum needs this host. Otherwise, it waits for the host's
+    # turn, moves the services and the leadership away, and reboots.
+    - name: Reboot
+      reboot:
+        reboot_command: raftctl reboot --wait {{ turn_wait_seconds | int }}
+        search_paths: [/usr/bin]
+        reboot_timeout: "{{ boot_wait_seconds }}"
+      when: required.stat.exists or reboot_all | bool
+
+    # This command never reboots. It waits until the node has caught up, runs the checks in
+    # /etc/raftd/healthy.d, undrains the host and releases its turn. It runs even without a reboot,
+    # so that a repeated run does not get past a host that an earlier run left unhealthy.
+    - name: Wait until the host is healthy
+      vars:
+        events: "{{ finished.stdout_lines | map('from_json') | map(attribute='event') | list }}"
+      command: raftctl reboot --when-needed --window never --output=json
+      changed_when: false
+      register: finished
+      until: finished.rc == 0 and 'waits' not in events
+      retries: "{{ health_wait_seconds | int // 3 }}"
+      delay: 3
+      when: not ansible_check_mode
+
+    - name: Wait until the host can run its services again
+      command: "{{ list_units }}"
+      changed_when: false
+      register: units
+      until: units.rc == 0 and units_before is subset(own_units.split())
+      retries: "{{ health_wait_seconds | int // 3 }}"
+      delay: 3
+      when: not ansible_check_mode
