@@ -49,9 +49,10 @@
     # so that a repeated run does not get past a host that an earlier run left unhealthy.
     - name: Wait until the host is healthy
       vars:
-        events: "{{ finished.stdout_lines | map('from_json') | map(attribute='event') | list }}"
+        objects: "{{ finished.stdout_lines | map('from_json') | list }}"
+        events: "{{ objects | selectattr('event', 'defined') | map(attribute='event') | list }}"
       command: raftctl reboot --when-needed --window never --output=json
-      changed_when: false
+      changed_when: "'rebooted' in events"
       register: finished
       until: finished.rc == 0 and 'waits' not in events
       retries: "{{ health_wait_seconds | int // 3 }}"

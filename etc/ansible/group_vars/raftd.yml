@@ -7,6 +7,8 @@ raftd_services:
     options:
       - --address=192.0.2.10/24
       - --check=http://localhost/
+      # `nginx -t` binds the listen addresses, so it fails on standbys if one is the floating address.
+      - --preflight=nginx -t
 
 # To remove a service or an address, delete it above and list it here, as in [nginx, 192.0.2.11].
 raftd_removed_services: []

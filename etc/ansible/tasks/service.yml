@@ -13,7 +13,8 @@
     holder: "{{ holders | first | default(groups.raftd[0]) }}"
     # An exclusive check passes on only one host, which need not be the first.
     is_new_and_exclusive: "{{ not holders and '--exclusive' in words }}"
-    needs_proof: "{{ previews | selectattr('changed') | list | length > 0 and not is_new_and_exclusive }}"
+    is_changing: "{{ previews | selectattr('changed') | list | length > 0 }}"
+    needs_proof: "{{ is_changing and not is_new_and_exclusive }}"
   block:
     - name: Report the setup of {{ service.unit }} on a host that cannot preview it yet
       debug: {msg: "{{ service.unit }} would be set up, if this host does not have it yet."}
@@ -27,7 +28,7 @@
       register: preview
       when: is_ready
 
-    - name: Stop if the new health check fails on the holder of {{ service.unit }}
+    - name: Stop if the health check fails on the holder of {{ service.unit }}
       vars:
         result: "{{ preview.stdout | from_json }}"
       fail:
@@ -36,6 +37,14 @@
         - is_ready and needs_proof and inventory_hostname == holder
         - result.check is not none and not result.check.passes
 
+    - name: Stop if the preflight command fails on the holder of {{ service.unit }}
+      vars:
+        result: "{{ preview.stdout | from_json }}"
+      fail: {msg: "{{ result.warnings }}"}
+      when:
+        - is_ready and is_changing and inventory_hostname == holder
+        - result.preflight is not none and not result.preflight.passes
+
     - import_tasks: add-service.yml
       vars: {position: holder}
       when: is_ready and inventory_hostname == holder
@@ -43,16 +52,18 @@
     # This also covers a holder that --limit excludes, which must already have the same setup.
     - name: Wait until {{ service.unit }} works on its holder
       vars:
-        result: "{{ proof.stdout | from_json }}"
-        is_running: "{{ result.node == holder and result.hosts[0].state is match('runs$|is held') }}"
-        is_healthy: "{{ result.check is none or result.check.passes }}"
+        # A refusal prints no JSON. It ends the wait, and so does a holder that lacks the change.
+        result: "{{ proof.stdout | from_json if proof.stdout else {} }}"
+        is_final: "{{ not result or result.changed }}"
+        is_running: "{{ result.get('node') == holder and result.hosts[0].state is match('runs$|is held') }}"
+        is_healthy: "{{ not result.get('check') or result.check.passes }}"
       shell: {cmd: "{{ add }} --dry-run"}
       delegate_to: "{{ holder }}"
       run_once: true
       check_mode: false
       changed_when: false
       register: proof
-      until: proof.rc != 0 or result.changed or (is_running and is_healthy)
+      until: is_final or (is_running and is_healthy)
       retries: "{{ service.wait_seconds | default(30) // 2 }}"
       delay: 2
       when:

@@ -35,6 +35,8 @@ def test_the_example_works_logs_no_token_and_changes_nothing_the_second_time(sit
     assert site.status("node1")["voters"] == 3
     assert moves_from("none", site.hosts["node1"]) == "node1"
     assert "nginx" in site.control.sh("curl --silent --fail http://192.0.2.10/")
+    passes = "raftctl units show nginx | grep 'preflight passes.*preflight passes'"
+    site.hosts["node1"].until(passes)
     assert_that_no_token_was_logged(site)
     assert site.run_without_effect().changed == set()
 

@@ -57,6 +57,9 @@ def test_a_check_that_raftd_only_warns_about_stops_the_playbook_before_the_stand
     refusal = site.run_without_effect(fails=True, raftd_services=[address], raftd_jobs=[])
     assert "the health check fails" in refusal.output
 
+    refusal = site.run_without_effect(fails=True, **nginx_with("--preflight=ngnix -t"))
+    assert "the preflight command fails on this host (exit status 127)" in refusal.output
+
     # The check of a stopped service cannot be tried before the service is set up.
     for host in site.hosts.values():
         host.sh("systemctl stop nginx")
@@ -134,7 +137,7 @@ def test_a_rolling_reboot_keeps_the_quorum_and_stops_at_an_unhealthy_host(site):
         running = pool.submit(site.run, playbook="reboot.yml")
         while not running.done():
             first.sh("raftctl --timeout=10 kv put a b || test $? = 9")
-    assert running.result().changed == {"node2", "node3"}
+    assert running.result().changed_by("Reboot]") == ["node2", "node3"]
     assert second.has_rebooted()
     assert third.has_rebooted()
     assert first.sh("raftctl reboot --status") == "no reboot is in progress"

@@ -83,6 +83,7 @@ def test_the_dns_address_answers_over_udp_before_and_after_a_failover(system, sh
         assert client.sh(query) == "192.0.2.80"
         assert "status: REFUSED" in client.sh(f"{dig} example.net")
         assert first.sh("unbound-control dump_infra") == "", "it has contacted a name server"
+        client.until("raftctl units show 192.0.2.10 | grep 'preflight passes.*preflight passes'")
 
         first.sh("systemctl stop unbound")
         assert moves_from("node1", client) == "node2"
