@@ -13,13 +13,11 @@
     health_wait_seconds: 300  # for the node and the health checks, and again for the agents
     list_units: raftctl units --output=json
     # The units that this host runs or could run, according to the output in `units`.
-    own_units: |
-      {% for unit in units.stdout_lines | map('from_json') %}
-      {% set standbys = unit.standbys | selectattr('works') | map(attribute='node') | list %}
-      {% if inventory_hostname in [unit.node] + standbys %}
-      {{ unit.unit }}
-      {% endif %}
-      {% endfor %}
+    all_units: "{{ units.stdout_lines | map('from_json') | list }}"
+    as_holder: "{{ all_units | selectattr('node', '==', inventory_hostname) | map(attribute='unit') | list }}"
+    standbys: "{{ all_units | subelements('standbys') | selectattr('1.works') | list }}"  # [unit, standby]
+    as_standby: "{{ standbys | selectattr('1.node', '==', inventory_hostname) | map(attribute='0.unit') | list }}"
+    own_units: "{{ as_holder + as_standby }}"
   tasks:
     - name: Check whether the host needs a reboot
       stat: {path: /run/reboot-required}
@@ -33,7 +31,7 @@
 
     - name: Remember the host's services
       set_fact:
-        units_before: "{{ own_units.split() }}"
+        units_before: "{{ own_units }}"
 
     # `raftctl reboot` refuses if the quorum needs this host. Otherwise, it waits for the host's
     # turn, moves the services and the leadership away, and reboots.
@@ -63,7 +61,7 @@
       command: "{{ list_units }}"
       changed_when: false
       register: units
-      until: units.rc == 0 and units_before is subset(own_units.split())
+      until: units.rc == 0 and units_before is subset(own_units)
       retries: "{{ health_wait_seconds | int // 3 }}"
       delay: 3
       when: not ansible_check_mode

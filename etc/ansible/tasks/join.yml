@@ -1,5 +1,9 @@
 # Creates the cluster if inspect.yml has found none, and joins the hosts that are not members.
 
+- name: Choose the member through which hosts join
+  set_fact:
+    contact: "{{ working[0].host if working else groups.raftd[0] }}"
+
 # The output contains join tokens, so it is discarded. Each host gets a new token below.
 - name: Create the cluster
   shell:
@@ -9,7 +13,7 @@
       {{ (node ~ '=' ~ hostvars[node].ansible_host | default(node)) | quote }}
       {% endfor %}
       >/dev/null
-  when: not working and inventory_hostname == groups.raftd[0]
+  when: not working and inventory_hostname == contact
 
 - name: Report that the host would become a member
   debug:
@@ -43,7 +47,7 @@
     - name: Remove the member that was lost in a reinstallation
       command:
         argv: "{{ ['raftctl', 'members', 'remove', inventory_hostname] + dry_run }}"
-      delegate_to: "{{ working[0].host }}"
+      delegate_to: "{{ contact }}"
       throttle: 1
       check_mode: false
       when: is_reinstalled
@@ -55,7 +59,7 @@
         role: "{{ '--learner' if member.membership | default('') == 'learner' else '--voter' }}"
       shell:
         cmd: raftctl members add {{ inventory_hostname | quote }} {{ endpoint | quote }} {{ role }} >/dev/null
-      delegate_to: "{{ working[0].host }}"
+      delegate_to: "{{ contact }}"
       throttle: 1
       when: is_reinstalled or not member
 
@@ -63,14 +67,14 @@
   when:
     - not ansible_check_mode
     - own.state != 'member'
-    - working | length > 0 or inventory_hostname != groups.raftd[0]
+    - inventory_hostname != contact
   throttle: 1
   block:
     # no_log would also hide errors, so the last task shows them. They never contain a token.
     - name: Get a join token
       command:
         argv: [raftctl, members, token, "{{ inventory_hostname }}"]
-      delegate_to: "{{ working[0].host if working else groups.raftd[0] }}"
+      delegate_to: "{{ contact }}"
       no_log: true
       failed_when: false
       register: token

@@ -124,3 +124,4 @@ def test_a_member_is_replaced_only_by_an_empty_host_at_its_own_address(site):
     assert site.run(**ONLY_THE_CLUSTER).changed == {"node3"}
     site.wait_until_healthy()
     assert "192.0.2.33" in site.hosts["node1"].sh("raftctl members")
+    assert site.run(playbook="reboot.yml").changed == set(), "it needs no services"
