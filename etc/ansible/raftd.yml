@@ -2,12 +2,13 @@
 # See "Manage a cluster with Ansible" in install/ansible.md in raftd's manual.
 
 # An unreachable host drops out here. Any later error stops the run on all hosts.
-- name: Find the reachable hosts
+- name: Inspect the hosts
   hosts: raftd
   gather_facts: false
   tasks:
     - name: Connect
       ping:
+    - import_tasks: tasks/inspect.yml
 
 - name: Set up the cluster
   hosts: raftd
@@ -18,7 +19,7 @@
     # With --check, raftctl cannot preview anything on a host that still lacks its node or packages.
     is_ready: "{{ not ansible_check_mode or (own.state == 'member' and not missing_packages) }}"
   tasks:
-    - import_tasks: tasks/inspect.yml
+    - import_tasks: tasks/find-cluster.yml
     - import_tasks: tasks/install.yml
     - import_tasks: tasks/join.yml
     - import_tasks: tasks/reboot-timer.yml

@@ -1,4 +1,4 @@
-# Creates the cluster if inspect.yml has found none, and joins the hosts that are not members.
+# Creates the cluster if find-cluster.yml has found none, and joins the hosts that are not members.
 
 - name: Choose the member through which hosts join
   set_fact:

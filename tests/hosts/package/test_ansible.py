@@ -101,10 +101,17 @@ def test_a_member_is_replaced_only_by_an_empty_host_at_its_own_address(site):
     site.hosts["node2"].sh("systemctl stop raftd@node2")
     refusal = site.run_without_effect(fails=True, **ONLY_THE_CLUSTER)
     assert "The node node2 is stopped" in refusal.output
-    site.hosts["node2"].sh("systemctl start raftd@node2")
+
+    site.disconnect()
+    site.hosts.power_off("node2")
+    address = [{"unit": "192.0.2.11/24"}]
+    assert site.run(fails=True, raftd_services=address, raftd_jobs=[]).changed == ALL - {"node2"}
+    site.hosts.power_on("node2")
     site.wait_until_healthy()
 
     # The inventory has another address for node3 than the cluster has.
+    site.hosts["node3"].sh("raftctl units remove 192.0.2.11")
+    site.hosts["node1"].sh("raftctl units remove 192.0.2.11")
     site.reinstall("node3")
     site.hosts["node3"].sh("ip address add 192.0.2.33/24 dev host0")
     site.control.until("ssh-keyscan 192.0.2.33 | grep . >>/root/.ssh/known_hosts")
