@@ -24,9 +24,28 @@ class SwitchoverWarnings:
         with suppress(Failure):
             self._reports = survey.reports(session, queues)
 
+    def report(self, unit: str, node: str) -> Report:
+        return self._reports.get((unit, node), Report())
+
+    def lost_ips(self, unit: str, old: str, new: str) -> list[str]:
+        """Return the addresses that the set has on the host `old`, and lacks on the host `new`."""
+        new_units = self.report(unit, new).units
+        if not new_units:
+            return []  # That host's agent has not reported its units.
+        old_ips = set(map(ip_of, self.report(unit, old).units))
+        return sorted(old_ips - set(map(ip_of, new_units)) - {""})
+
+    def lost_mounts(self, unit: str, old: str, new: str) -> list[str]:
+        """Return the mounts that the set has on the host `old`, and lacks on the host `new`."""
+        new_units = self.report(unit, new).units
+        if not new_units:
+            return []
+        old_mounts = {name for name in self.report(unit, old).units if name.endswith(".mount")}
+        return sorted(old_mounts - set(new_units))
+
     def warn_about_preflight(self, unit: str, standby: str) -> None:
         """Print a warning if the unit's preflight command fails on the standby."""
-        failure = self._reports.get((unit, standby), Report()).preflight_failure
+        failure = self.report(unit, standby).preflight_failure
         if failure:
             _warn(
                 f"{unit} may fail to start on {standby}, where its preflight command fails"
@@ -35,21 +54,15 @@ class SwitchoverWarnings:
 
     def warn_about_lost_units(self, unit: str, old: str, new: str) -> None:
         """Print a warning if the new holder lacks an address or a mount of the old holder's set."""
-        old_units = self._reports.get((unit, old), Report()).units
-        new_units = self._reports.get((unit, new), Report()).units
-        if not new_units:
-            return  # That host's agent has not reported its units.
-        lost_ips = set(map(ip_of, old_units)) - set(map(ip_of, new_units)) - {""}
-        if lost_ips:
+        if ips := self.lost_ips(unit, old, new):
             _warn(
-                f"the switchover takes down {', '.join(sorted(lost_ips))}, which {unit} lacks on"
-                f" {new}: use `raftctl units set --address` there"
+                f"the switchover takes down {', '.join(ips)}, which {unit} lacks on {new}: run"
+                f" `raftctl units set {quote(unit)} --address ADDRESS/PREFIX` there"
             )
-        lost_mounts = {name for name in old_units if name.endswith(".mount")} - set(new_units)
-        if lost_mounts:
+        if mounts := self.lost_mounts(unit, old, new):
             _warn(
                 f"{unit} may run without its data on {new}, where its set lacks"
-                f" {', '.join(sorted(lost_mounts))}: compare /etc/fstab and"
+                f" {', '.join(mounts)}: compare /etc/fstab and"
                 f" `raftctl units show {quote(unit)}` on {old} and {new}"
             )
 

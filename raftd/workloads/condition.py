@@ -89,29 +89,13 @@ class Service(NamedTuple):
         is_expected = standby.status is Status.UNFIT and self.report(standby).exclusive
         return standby.has_failed and not is_expected
 
-    def preflight_failures(self, responding: Collection[str]) -> dict[str, str]:
-        """Return how the preflight command fails on each standby whose node is `responding`."""
-        failures = {}
-        for standby in self.standbys:
-            failure = self.report(standby).preflight_failure
-            if failure and standby.node in responding:
-                failures[standby.node] = failure
-        return failures
-
-    def is_pinned_by_preflight(self, responding: Collection[str]) -> bool:
-        """Return whether the service works on its holder, and its preflight command fails on every
-        standby that could take over. A standby without a result is assumed to pass."""
-        failures = self.preflight_failures(responding)
-        if not failures:
-            return False
+    def works_only_on_holder(self, suitable: Collection[str]) -> bool:
+        """Return whether the service works on its holder, and no standby on one of the `suitable`
+        nodes could take over."""
         holder = self.candidates[0]
         if holder.status is not Status.RUNS or self.report(holder).failure or self.is_left_over:
             return False
-        for standby in self.standbys:
-            is_available = standby.node in responding and not self.is_faulty(standby)
-            if is_available and standby.node not in failures:
-                return False
-        return True
+        return all(self.is_faulty(standby) for standby in self.standbys if standby.node in suitable)
 
     def follows_outage(self, now_ms: int) -> bool:
         """Return whether the current start follows an outage, because nothing shows that the set

@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import click
 
-from raftctl.commands.ha import drain_strict
+from raftctl.commands.ha import drain_strict, drain_targets
 from raftctl.commands.ha.eviction import HELD, NO_STANDBY, Eviction
 from raftctl.diagnosis.contact import Contact
 from raftctl.diagnosis.switchover_warnings import SwitchoverWarnings
@@ -58,8 +58,9 @@ def drain(session: CommandSession, name: str | None, force: bool, strict: bool) 
     By default, the command succeeds even if a service cannot move. With --strict, the exit status
     is 6 if a service stays on the node, if it does not run or fails its health check on its new
     host, or if the quorum or a replicated disk needs the node. The node stays drained, so you can
-    fix the cause and repeat the command. However, if a service works on the node and its preflight
-    command fails on all standbys, --strict refuses before it drains the node or moves anything.
+    fix the cause and repeat the command. However, --strict refuses before it drains the node if a
+    service works there, and all standbys fail its preflight command or lack one of its addresses or
+    mounts.
 
     If the node is running but the leader cannot reach it, the command closes the leases of its
     services, which makes the node's host stop them. It refuses, with exit status 6, if one of these
@@ -80,11 +81,12 @@ def run_drain(
     before: dict[str, list[Candidate]] = {}
     with suppress(Failure):  # a service may already have moved when the node responds
         before = survey.units(session, stale=True)
-    if strict:
-        drain_strict.check_preflights(session, name, before)
     warnings = SwitchoverWarnings(session, before)
-    who, eviction = _drain_node(session, name, before, force=force)
-    _warn_about_standbys(warnings, who, before)
+    route = drain_targets.choose(session, name, before, warnings)
+    if strict:
+        drain_strict.refuse_outages(session, route)
+    who, eviction = _drain_node(session, name, before, route, force=force)
+    drain_targets.warn(route, warnings)
     if not for_reboot:
         turns.keep_drained(session, who)
     if not session.json:
@@ -115,16 +117,6 @@ def run_drain(
         session.printer.lines([clean(f"{who} is safe to stop")])
 
 
-def _warn_about_standbys(
-    warnings: SwitchoverWarnings, who: str, before: dict[str, list[Candidate]]
-) -> None:
-    """Warn about each standby that may get a service of `who`, but fails its preflight command."""
-    for unit, (holder, *standbys) in before.items():
-        if holder.node == who and not holder.status.is_held:
-            for standby in standbys:
-                warnings.warn_about_preflight(unit, standby.node)
-
-
 def _describe_leadership(session: CommandSession, who: str) -> str:
     try:
         leader = Contact(session).status.get("leader")
@@ -150,7 +142,12 @@ def _describe_unit(
 
 
 def _drain_node(
-    session: CommandSession, name: str | None, before: dict[str, list[Candidate]], *, force: bool
+    session: CommandSession,
+    name: str | None,
+    before: dict[str, list[Candidate]],
+    route: drain_targets.Route,
+    *,
+    force: bool,
 ) -> tuple[str, Eviction]:
     """Drain the node, or leave a request for a node that the leader cannot reach. Return the node's
     name, and the eviction for its services."""
@@ -169,6 +166,7 @@ def _drain_node(
     if survey.units(session, stale=True):
         # The node also writes this key, but slightly later, and older releases do not write it.
         try:
+            drain_targets.request_moves(session, route)
             _put_key(session, who, "")
         except Failure as failure:
             raise Failure(
@@ -228,13 +226,16 @@ def undrain(session: CommandSession, name: str | None) -> None:
     The node is eligible again to become the leader and to run elected services. NAME defaults to
     the local node.
     """
-    is_only_requested = below(session, DRAINED, {"stale": True}).get(name or "") == DRAIN_REQUESTED
+    drained = below(session, DRAINED, {"stale": True})
+    is_only_requested = drained.get(name or "") == DRAIN_REQUESTED
     if name is not None and is_only_requested and Contact(session).misses_requests(name):
         who = name
         message = f"withdrew the request to drain {who}; a drain that was run on {who} itself stays"
     else:
         who = _call(session, "Undrain", name, {})
         message = f"{who} is no longer drained"
+        if drained and who not in drained:
+            message = f"{who} is not drained; still drained: {', '.join(sorted(drained))}"
     if _has_drain_key(session, who):
         key = {"key": _key(who), "timeout_ms": session.timeout_ms}
         try:

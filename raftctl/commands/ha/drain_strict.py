@@ -1,13 +1,14 @@
-"""The checks of `drain --strict`. Before the drain, `check_preflights` protects working services.
+"""The checks of `drain --strict`. Before the drain, `refuse_outages` protects working services.
 Afterwards, `wait` decides whether the node can be stopped without an outage."""
 
 from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
+from raftctl.commands.ha.drain_targets import Route
 from raftctl.output.command_session import CommandSession
 from raftd.ha.base.failure import refuse
 from raftd.ha.base.text import clean
@@ -19,7 +20,7 @@ from raftd.ha.reboot.steps import why_unsafe_to_stop
 from raftd.workloads import agents, disks, services
 from raftd.workloads.condition import DOWN_MS, Service
 from raftd.workloads.finding_codes import Effect
-from raftd.workloads.keys import AGENTS, DISKS, DRAINED, SERVICES, report_of
+from raftd.workloads.keys import AGENTS, DISKS, SERVICES, report_of
 from raftd.workloads.services import Candidate, Move
 from raftd.workloads.status import Status
 
@@ -36,38 +37,17 @@ class Verdict(NamedTuple):
     """A service that is among the reasons is still starting or moving."""
 
 
-def check_preflights(
-    session: CommandSession, name: str | None, queues: Mapping[str, list[Candidate]]
-) -> None:
-    """Refuse the drain if a service works on the node, and its preflight command fails on all
-    standbys. `name` is the node, or None for the local one. Raises Failure."""
-    reports = survey.reports(session, queues)
-    if not any(report.preflight_failure for report in reports.values()):
-        return
-    status = fetch_status(session)
-    node = name or status["node"]
-    responding = {member["name"] for member in status["members"] if member["reachable"]}
-    reasons = []
-    for unit, queue in sorted(queues.items()):
-        by_lease = {candidate.lease: reports[unit, candidate.node] for candidate in queue}
-        service = Service(queue, by_lease)
-        if queue[0].node == node and service.is_pinned_by_preflight(responding):
-            standbys = ", ".join(sorted(service.preflight_failures(responding)))
-            reasons.append(
-                f"the preflight command of {unit} fails on every standby that could take over"
-                f" ({standbys})"
-            )
-    if not reasons:
+def refuse_outages(session: CommandSession, route: Route) -> None:
+    """Refuse the drain if it would take a working service to an unsuitable standby."""
+    if not route.obstacles:
         return
     if session.json:
-        is_drained = node in below(session, DRAINED, {"stale": True})
-        verdict = {"safe_to_stop": False, "reasons": reasons}
-        session.printer.json({"name": node, "drained": is_drained, "units": [], **verdict})
+        result = {"name": route.node, "drained": route.is_drained, "units": []}
+        session.printer.json({**result, "safe_to_stop": False, "reasons": route.obstacles})
         session.printer.flush()
     refuse(
-        f"refused to drain {node}, so nothing has moved: {'; '.join(reasons)}. Run `raftctl doctor`"
-        " for advice. If only the command is wrong, correct it with `raftctl units set`, or drain"
-        " without --strict"
+        f"refused to drain {route.node}, so nothing has moved: {'; '.join(route.obstacles)}. Run"
+        " `raftctl doctor` for advice. To accept the risk, drain without --strict"
     )
 
 

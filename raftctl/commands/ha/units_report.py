@@ -177,6 +177,20 @@ def about_lease(session: CommandSession, plan: Plan, holder: Candidate, ttl_ms: 
     return [f"{holder.node} keeps its {' and its '.join(old)} {until}"] if old else []
 
 
+def _fails(trial: Mapping[str, Any] | None) -> bool:
+    return trial is not None and not trial["passes"]
+
+
+def _repeat_advice(outcome: Mapping[str, Any], others: Sequence[str]) -> str:
+    """Advise repeating a change on the other hosts, with a condition if it may be a mistake."""
+    repeat = f"make the same change on {', '.join(others)}"
+    if _fails(outcome["check"]) or _fails(outcome["preflight"]):
+        return f"find out why the check or command fails here, before you {repeat}"
+    if outcome["dropped"] or outcome["differences"]:
+        return f"if this result is what you intended, {repeat}; otherwise, correct it here"
+    return f"{repeat}, unless you already have"
+
+
 def next_step(plan: Plan, outcome: Mapping[str, Any], status: Mapping[str, Any]) -> str:
     """Return what the administrator should do next. `outcome` has the fields of `result`."""
     if outcome["dry_run"] and outcome["changed"]:
@@ -188,7 +202,7 @@ def next_step(plan: Plan, outcome: Mapping[str, Any], status: Mapping[str, Any])
     if plan.has_agent and plan.changes:
         others = sorted(with_agent - {status["node"]})
         if others:
-            return f"make the same change on {', '.join(others)}, unless you already have"
+            return _repeat_advice(outcome, others)
 
     members = {member["name"] for member in status["members"]}
     without_agent = sorted(members - with_agent - {status["node"]})
@@ -201,8 +215,7 @@ def next_step(plan: Plan, outcome: Mapping[str, Any], status: Mapping[str, Any])
         return f"run {same} on {hosts}"
 
     name = ip_of(outcome["unit"]) or outcome["unit"].removesuffix(".service")
-    fails_preflight = outcome["preflight"] is not None and not outcome["preflight"]["passes"]
-    is_ready = plan.changes and not outcome["differences"] and not fails_preflight
+    is_ready = plan.changes and not outcome["differences"] and not _fails(outcome["preflight"])
     for standby in outcome["hosts"][1:]:
         if is_ready and standby["state"] == Status.WAITS:
             return f"test a switchover with `raftctl units move {quote(name)} {standby['node']}`"

@@ -169,14 +169,17 @@ def _standbys(facts: ServiceFacts) -> Iterator[Finding]:
 
 
 def _failed_preflights(facts: ServiceFacts) -> Iterator[Finding]:
-    responding = facts.status.responding
-    failures = facts.service.preflight_failures(responding)
+    failures = {}
+    for standby in facts.standbys:
+        if failure := facts.service.report(standby).preflight_failure:
+            failures[standby.node] = failure
     if not failures:
         return
     nodes = sorted(failures)
     listed = by_host((node, failures[node]) for node in nodes)
     involved = []
-    if facts.service.is_pinned_by_preflight(responding):
+    # A standby without a result is assumed to pass.
+    if facts.service.works_only_on_holder(facts.status.responding - failures.keys()):
         involved.append(facts.holder.node)
         where = "on every standby that could take over"
     else:

@@ -176,7 +176,9 @@ class Agent:
         place = self.tenure.place
         if place is None or place.is_state_in_doubt or self.tenure.may_be_running:
             return False
-        if not place.state or place.status not in {Status.BROKEN, Status.FAILED}:
+        # Just after a reload, the previous process has published what this one has inherited.
+        published = place.state or self.queue_status
+        if Status.of(published) not in {Status.BROKEN, Status.FAILED}:
             return False
         try:
             # A stale read may lack this agent's own last write, so the reset is confirmed.

@@ -85,8 +85,13 @@ class Placement(NamedTuple):
         if chosen is None or chosen.lease == lease:
             return None
         if self.request is not None and chosen.node == self.requested_node:
-            is_failback = bool(self.request.lease)
-            return Successor(chosen.node, services.RETURNED if is_failback else services.WAS_MOVED)
+            if self.request.lease:
+                return Successor(chosen.node, services.RETURNED)
+            # A drain also requests a move, if it must avoid a standby.
+            is_drained = candidates[0].node in self.drained
+            return Successor(
+                chosen.node, services.WAS_DRAINED if is_drained else services.WAS_MOVED
+            )
         has_failed = any(host.lease == lease and host.has_failed for host in candidates)
         return Successor(chosen.node, status if has_failed else services.WAS_DRAINED)
 

@@ -58,6 +58,8 @@ class HolderStates:
         """The last time that a unit was seen starting or stopping, or the check had not passed."""
         self._up_since: float | None = None
         """When the start completed, including the health check. None if it has not."""
+        self._is_adopted = False
+        """The set was already running when this period began, as after maintenance mode."""
         self._is_recorded = False
         """The start has been recorded in the store: see `Queue.record_start`."""
         self._has_external_cause = False
@@ -81,6 +83,7 @@ class HolderStates:
         """Wait until this host is eligible and has all locks. Arm the fence and open the guard."""
         agent = self._agent
         self.switchover.uses_preferences = not self._tenure.may_be_running
+        self._is_adopted = agent.is_running
         self._start_by = self._host.now() + START_S
         self._poll()
         self._clearance.obtain()
@@ -230,15 +233,17 @@ class HolderStates:
             self._host.report_status(f"{why}: not retrying on this host for {delay_s:g} s")
         # When the host shuts down, systemd may stop the set just before the agent.
         is_shut_down = why.event is Event.FAILED and self._host.must_exit
-        if why.reason:
+        if not why.reason:
+            return
+        has_yielded_adopted_set = self._is_adopted and why.event is Event.YIELDED
+        if self._up_since is not None or has_yielded_adopted_set:
             self._record_stop(AGENT_STOPPED if is_shut_down else why.reason)
+        else:  # The set never came up here, so there is no move to record.
+            self.isolation.release("")
 
     def _record_stop(self, reason: str) -> None:
-        """Store the reason for the move, unless the set never came up here. If this node cannot
-        write, release the lock through another member."""
-        if self._up_since is None:
-            self.isolation.release("")
-            return
+        """Store the reason for the move. If this node cannot write, release the lock through
+        another member."""
         try:
             self._queue.record_stop(self._place, reason)
         except CallFailed:

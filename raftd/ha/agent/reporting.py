@@ -190,8 +190,8 @@ class Reporting:
             if ip:
                 warnings.append(
                     f"{ip} has left the set, and disappears at the next failover: restore it with"
-                    f" `raftctl units set --address`, or, if no client uses it any more, run"
-                    f" `systemctl stop {quote(unit.name)}`"
+                    f" `raftctl units set {quote(self._queue.unit)} --address ADDRESS/PREFIX`, or,"
+                    f" if no client uses it any more, run `systemctl stop {quote(unit.name)}`"
                 )
         warnings += runner.storage.warnings
         return report._replace(

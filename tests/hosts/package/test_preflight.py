@@ -45,9 +45,9 @@ def test_failing_standbys_block_planned_work_but_no_failover(three_hosts):
     second.sh("touch /run/broken; systemctl reload raftd-elect@app")
     wait_for_result(first, "app", "node2", "fails")
     first.sh("systemctl enable raftd-reboot.timer")
-    for host, command in ((first, "reboot"), (first, "drain --strict")):
-        assert "every standby" in refusal(host, f"raftctl {command}")
-    assert "every standby" in refusal(second, "raftctl drain --strict node1")
+    assert "fails on every standby" in refusal(first, "raftctl reboot")
+    for host in (first, second):
+        assert "no suitable standby" in refusal(host, "raftctl drain --strict node1")
     assert "drained" not in first.sh("raftctl status")
     everything = first.sh("raftctl kv range raftd/; raftctl units; ! raftctl doctor")
     assert "s3cret" not in everything + third.sh("journalctl -t raftd-elect")
@@ -64,6 +64,20 @@ def test_failing_standbys_block_planned_work_but_no_failover(three_hosts):
         assert units(host, "set app --no-preflight")["dropped"] == ["preflight"]
     first.sh("raftctl units reset-failed app")
     first.until("raftctl status --check")
+
+
+@pytest.mark.long
+def test_a_drain_avoids_a_failing_standby_even_if_that_is_preferred(three_hosts):
+    first, second, third = three_hosts.values()
+    second.sh("touch /run/broken")
+    for host in three_hosts.values():
+        install(host)
+        units(host, f"add app --preflight '{COMMAND}'")
+    first.sh("raftctl units prefer app node1 node2")
+    wait_for_result(first, "app", "node2", "fails")
+    assert "app.service runs on node3" in first.sh("raftctl drain --strict")
+    wait_for_work(third)
+    assert turns(three_hosts) == ["node1", "node3"]
 
 
 @pytest.fixture

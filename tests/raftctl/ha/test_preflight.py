@@ -1,12 +1,11 @@
-"""How a drain and a move react to a standby's failing preflight command."""
+"""How a drain and a move react to a standby that fails its preflight command or is incomplete."""
 
 import json
 
 import pytest
 
-from raftctl.commands.ha import drain_strict
-from tests.raftctl.clock import Clock
 from tests.raftctl.ha.units_cluster import cluster
+from tests.raftd.client.answers import base64
 
 __all__ = ["cluster"]
 WARNING = "app.service may fail to start on node2, where its preflight command fails (status 1)"
@@ -14,7 +13,7 @@ WARNING = "app.service may fail to start on node2, where its preflight command f
 
 @pytest.fixture(autouse=True)
 def _failing_standby(cluster):
-    report = {"phase": "waiting", "preflight": "fails", "preflight_failure": "status 1"}
+    report = {"preflight": "fails", "preflight_failure": "status 1"}
     cluster.keys["raftd/agents/app.service/2.json"] = json.dumps(report)
     del cluster.units["db.service"]
 
@@ -27,25 +26,49 @@ def test_a_strict_drain_changes_nothing_if_all_standbys_fail(raftctl, cluster, f
     assert result.code == 6
     verdict = json.loads(result.out)
     assert (verdict["drained"], verdict["safe_to_stop"]) == (False, False)
-    assert "fails on every standby that could take over (node2)" in result.err
+    assert "no suitable standby, because node2 fails the preflight command" in result.err
     assert cluster.keys == before
 
 
-@pytest.mark.parametrize(
-    "queue",
-    [
-        [("node1", "runs"), ("node2", "waits"), ("node3", "waits")],
-        [("node1", "runs, but its check fails"), ("node2", "waits")],
-    ],
-)
-def test_a_standby_without_a_result_or_a_failing_holder_permits_the_drain(
-    raftctl, cluster, monkeypatch, queue
-):
-    monkeypatch.setattr(drain_strict, "time", Clock())
-    cluster.units["app.service"] = queue
+def lack_address(cluster):
+    """Let node2 pass its preflight command, but lack the holder's address."""
+    complete = ["app.service", "raftd-address@192.0.2.10-24.service"]
+    for lease, units in ((1, complete), (2, ["app.service"]), (3, complete)):
+        cluster.keys[f"raftd/agents/app.service/{lease}.json"] = json.dumps({"units": units})
+
+
+def test_a_strict_drain_does_not_take_an_address_down(raftctl, cluster):
+    lack_address(cluster)
     result = raftctl("drain", "--strict")
-    assert "raftd/drained/node1" in cluster.keys
-    assert WARNING in result.err
+    assert (result.code, "raftd/drained/node1" in cluster.keys) == (6, False)
+    assert "node2 lacks 192.0.2.10" in result.err
+
+
+@pytest.mark.parametrize("is_incomplete", [False, True])
+def test_a_drain_requests_the_suitable_standby_unless_a_move_is_pending(
+    raftctl, cluster, fake_node, is_incomplete
+):
+    if is_incomplete:
+        lack_address(cluster)
+    cluster.units["app.service"].append(("node3", "waits"))
+    transactions = []
+
+    def txn(asked):
+        transactions.append(asked)
+        return {"succeeded": True, "revision": 42, "failed": [], "results": []}
+
+    fake_node.answers["Txn"] = txn
+    assert raftctl("drain", "--strict").code == 0
+    (request,) = transactions
+    key = base64("raftd/moves/app.service")
+    assert [(put["put"], put["value"]) for put in request["then"]] == [(key, base64("node3"))]
+    assert [compare["key"] for compare in request["compare"]] == [key]
+
+
+def test_a_failing_holder_can_be_drained(raftctl, cluster):
+    cluster.units["app.service"][0] = ("node1", "runs, but its check fails")
+    result = raftctl("drain", "--strict")
+    assert (result.code, WARNING in result.err) == (0, True)
 
 
 def test_a_standby_can_be_drained(raftctl):

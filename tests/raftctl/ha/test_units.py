@@ -113,6 +113,7 @@ def test_a_drain_reports_which_units_have_moved_and_which_stay(
         "app.service runs on node2",
         "db.service stays on node1, because no other node can run it",
     ]
+    assert raftctl("undrain", "node2").text == "node2 is not drained; still drained: node1\n"
     assert raftctl("undrain").text == "node1 is no longer drained\n"
     assert cluster.keys == {}
 

@@ -6,13 +6,14 @@ from unittest.mock import Mock
 
 import pytest
 
-from raftd.workloads.services import Hold
+from raftd.workloads.services import WAS_DRAINED, Hold
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.steps import (
     held,
     held_world,
     hold,
+    last_move,
     resume,
     three,
 )
@@ -85,3 +86,11 @@ def test_the_removal_of_an_abandoned_hold_is_retried(three, monkeypatch, is_held
     expected = held(world).lease if is_held_again else None
     assert {each.args for each in saves.call_args_list} == {(expected,)}
     assert holder.files.hold() == expected
+
+
+def test_a_drain_that_takes_effect_after_the_hold_is_recorded_as_the_reason(world):
+    world.drain("node1")
+    world.run(3)
+    resume(world)
+    world.run(6)
+    assert last_move(world) == (*world.running(), "node1", WAS_DRAINED)

@@ -324,3 +324,18 @@ def test_a_reset_lasts_while_broken_hosts_take_turns(three, seed):
     world.run(4)
     assert world.running()
     assert all(status(world, claim.node).works for claim in failed)
+
+
+@pytest.mark.parametrize("delay_s", [0, 0.2, 0.5, 0.8, 1.1])
+def test_a_reset_survives_a_reload_at_any_moment(three, delay_s):
+    world = three()
+    world["node2"].lives_s = 0.05
+    move_request(world, "node2")
+    world.run(10)
+    assert status(world, "node2") is Status.BROKEN
+    lease = next(claim.lease for claim in world.queue() if claim.node == "node2")
+    world["node2"].reload_elect()
+    world.run(delay_s)
+    world.put(place_of(UNIT, lease), Status.WAITS, lease)  # raftctl units reset-failed
+    world.run(4)
+    assert status(world, "node2") is Status.WAITS
