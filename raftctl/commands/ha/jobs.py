@@ -18,7 +18,7 @@ from raftctl.parsing.options import Command, pass_session
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.jobs import claims
+from raftd.ha.jobs import claims, drop_in
 from raftd.ha.jobs.losses import Losses
 from raftd.workloads import clocks
 from raftd.workloads.jobs import SUCCESS, Run, is_overdue, is_running
@@ -76,6 +76,7 @@ def jobs(session: CommandSession, name: str | None, count: int | None, rerun: bo
             last = claims.last_run(session, each)
             runs += [] if last is None else [(each, last)]
     else:
+        name = _job_name(session, name)
         runs = [(name, run) for run in claims.last_runs(session, name, count or _DEFAULT_COUNT)]
         if not runs:
             message = f'no run of "{name}" is recorded: run `raftctl jobs` to list all jobs'
@@ -102,11 +103,25 @@ def _rerun(session: CommandSession, name: str | None, count: int | None) -> None
     if count is not None:
         raise click.UsageError("Use either --rerun or --lines.")
     check_name(name)
+    name = _job_name(session, name)
     last = claims.last_run(session, name)
     losses = Losses(session)
     if last is not None:
         last = last._replace(lost=losses.why(last))
     jobs_rerun.rerun(session, name, last, _now_ms(losses))
+
+
+def _job_name(session: CommandSession, name: str) -> str:
+    """Return the job that `name` refers to, which is the name of a job or of its service."""
+    if drop_in.units_of(name) or claims.last_runs(session, name, 1):
+        return name
+    stem = name.removesuffix(".service")
+    installed = drop_in.job_of(f"{stem}.service")
+    if installed is not None:
+        return installed
+    if stem != name and claims.last_runs(session, stem, 1):
+        return stem
+    return name
 
 
 def _now_ms(losses: Losses) -> int:

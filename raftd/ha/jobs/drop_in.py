@@ -103,6 +103,11 @@ def units_of(job: str) -> list[str]:
     return sorted(folder.removesuffix(".d") for folder in folders)
 
 
+def job_of(unit: str) -> str | None:
+    """Return the job that the service's drop-in names, or None if it has no drop-in."""
+    return _job_in(text_of(_PATH.format(unit)))
+
+
 def _job_in(text: str) -> str | None:
     job = re.search(r" once ([\w:.@-]+) --every ", text)
     return job[1] if job else None

@@ -83,3 +83,11 @@ def test_an_empty_list_of_jobs_is_no_error_but_an_unknown_job_is(
     assert (
         unknown.err == 'raftctl: no run of "x" is recorded: run `raftctl jobs` to list all jobs\n'
     )
+
+
+def test_a_service_name_stands_for_a_recorded_job_unless_a_job_has_that_name(
+    raftctl: Raftctl, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert raftctl("jobs", "backup.service").text == raftctl("jobs", "backup").text
+    monkeypatch.setitem(JOBS, "backup.service", [run("backup.service", 3, "status 9")])
+    assert "status 9" in raftctl("jobs", "backup.service").text

@@ -252,3 +252,12 @@ def test_overdue_must_exceed_the_period(raftctl, store):
     done = raftctl(*NIGHTLY, "--overdue", "20h")
     assert (done.code, store.events) == (ExitCode.CANNOT_TELL, [])
     assert "--overdue must be longer than the period of 20h" in done.err
+
+
+@pytest.mark.parametrize("name", ["dump.service", "dump"])
+def test_a_service_name_stands_for_the_job_in_its_drop_in(raftctl, starts, tmp_path, name):
+    (tmp_path / "dump.service.d").mkdir()
+    (tmp_path / "dump.service.d" / "once.conf").write_text("raftctl once backup --every 20h")
+    assert "one extra run of backup " in raftctl("jobs", name, "--rerun").text
+    assert starts()
+    assert shown(raftctl)["extra"]
