@@ -34,7 +34,7 @@ class Run(NamedTuple):
     retry: int = 0
     """The number of retries in the period so far, including this run."""
     period_began_ms: int = 0
-    """When the last regular run began. It is 0 if the job has only had extra runs."""
+    """When the last regular run began or was missed. It is 0 if no period has begun yet."""
     boot: str = ""
     """The boot id of its host."""
     process: str = ""
@@ -42,7 +42,7 @@ class Run(NamedTuple):
     lost: str | None = None
     """The result of `why_lost`, if the caller has filled it in. It is not stored."""
     is_extra: bool = False
-    """Whether `raftctl jobs --rerun` permitted this run, or the run that it retries."""
+    """Whether this run, or the run that it retries, had a permit or was a catch-up run."""
     overdue_ms: int | None = None
     """The value of --overdue, if it was given."""
 

@@ -4,7 +4,8 @@ The key raftd/jobs/NAME holds the job's last run as JSON. A host claims the next
 compare-and-swap on this key, so no two hosts can claim the same run. The result of a run is written
 to the same key, whose history therefore shows the earlier runs. A retry of a failed run belongs to
 the same period, so it does not delay the next run. The same applies to an extra run (see
-`permits`), even if that period is already over.
+`permits`), even if that period is already over. A catch-up run (see `timers`) belongs to the period
+of the scheduled run that it makes up for.
 
 The leader's clock decides whether the next run is due. If it is far from the clocks of most hosts,
 their time is used instead. A host whose own clock disagrees with most hosts runs no job.
@@ -24,8 +25,9 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import encoding, keys
 from raftd.ha.cluster.session import Session
-from raftd.ha.jobs import losses
+from raftd.ha.jobs import losses, own_service
 from raftd.ha.jobs.permits import Permits
+from raftd.ha.jobs.timers import Schedule
 from raftd.workloads import clocks, jobs
 from raftd.workloads.jobs import Run
 from raftd.workloads.keys import JOBS
@@ -74,6 +76,7 @@ class Job:
         Raises Failure if that cannot be determined.
         """
         permits = Permits(self._session, self._name)
+        catch_up = own_service.catch_up_schedule(self._every_ms)
 
         def attempt() -> Run | None:
             start = permits.start  # It needs the node's socket, which may not exist yet.
@@ -83,18 +86,20 @@ class Job:
                     return None  # an earlier attempt succeeded, but its response was lost
                 known = losses.Losses(self._session)
                 now_ms, is_leaders = self._time_ms(known.status)
-                record = self._regular(run, now_ms, waits=waits)
-                if not is_leaders:  # raftctl 0.2 would take the time of the log entry
-                    record["period_began_ms"] = now_ms
+                record = self._regular(run, now_ms, is_leaders=is_leaders, waits=waits)
                 if last is not None:
                     check_start_time(self._name, last, now_ms, self._every_ms)
                 if start.is_extra(last):
                     record |= _extra(last)
-                elif last is not None and (start.repeats(last) or not self._is_due(last, now_ms)):
+                elif last is not None and (
+                    start.repeats(last) or not self._is_due(last, now_ms, catch_up)
+                ):
                     last = last._replace(lost=known.why(last))
                     if not last.has_failed or last.retry >= retries:
                         return last
                     record |= _retry(last)
+                elif catch_up is not None:
+                    record |= self._catch_up(catch_up, last, now_ms)
                 if self._replace(last, record):
                     return None
 
@@ -123,10 +128,12 @@ class Job:
         origin = {"node": last.node, "ended_ms": last.ended_ms}
         self._replace(last, _ended(last, last.result) | origin, lease=lease)
 
-    def _regular(self, run: str, now_ms: int, *, waits: bool) -> dict[str, Any]:
+    def _regular(self, run: str, now_ms: int, *, is_leaders: bool, waits: bool) -> dict[str, Any]:
         """Return the record of a run that begins a new period."""
         record = {"run": run, "every_ms": self._every_ms, "started_ms": now_ms}
         record["boot"] = compact_boot_id()
+        if not is_leaders:  # raftctl 0.2 would take the time of the log entry
+            record["period_began_ms"] = now_ms
         if waits:
             record["process"] = losses.this_process()
         if self._overdue_ms is not None:
@@ -146,8 +153,22 @@ class Job:
                 self._session.close()
             time.sleep(_PAUSE_S)
 
-    def _is_due(self, last: Run, now_ms: int) -> bool:
-        return now_ms - last.period_began_ms >= self._every_ms
+    def _is_due(self, last: Run, now_ms: int, catch_up: Schedule | None) -> bool:
+        if catch_up is None:
+            return now_ms - last.period_began_ms >= self._every_ms
+        if now_ms - last.started_ms < self._every_ms:
+            return False
+        due_ms = max(last.period_began_ms + self._every_ms, last.started_ms)
+        return catch_up.first_between(due_ms, now_ms) is not None
+
+    def _catch_up(self, schedule: Schedule, last: Run | None, now_ms: int) -> dict[str, Any]:
+        """Return the fields of a catch-up run, whose period ends as if it had started on time.
+
+        Until then, hosts that do not recognize a catch-up start also skip the job."""
+        period_began_ms = schedule.first_between(now_ms - self._every_ms, now_ms)
+        if period_began_ms is None:  # The period of the missed run is already over.
+            period_began_ms = 0 if last is None else last.period_began_ms
+        return {"extra": True, "period_began_ms": period_began_ms}
 
     def _time_ms(self, status: Status) -> tuple[int, bool]:
         """Return the cluster's current time, and whether it comes from the leader's clock."""

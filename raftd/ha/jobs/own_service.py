@@ -7,21 +7,56 @@ starts of the service, including manual ones.
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 
 from raftd.ha.base.plain_files import text_of
-from raftd.ha.base.programs import run
+from raftd.ha.base.programs import ProgramFailed, run
+from raftd.ha.jobs import timers
 
 
 def is_started_by_timer() -> bool:
     """Return whether a timer is waiting for this start to finish. Raises ProgramFailed."""
-    triggers = _show("TriggeredBy", _name()).split()
-    timers = [unit for unit in triggers if unit.endswith(".timer")]
-    return any(_show("SubState", timer) == "running" for timer in timers)
+    return any(_is_running(timer) for timer in _timers())
+
+
+def catch_up_schedule(every_ms: int) -> timers.Schedule | None:
+    """Return the schedule that this start catches up on, or None for any other start.
+
+    If systemd cannot be asked, the start counts as a regular one, so that no regular run is lost.
+    """
+    with suppress(ProgramFailed):
+        expressions: list[str] = []
+        for timer in _causes():
+            schedule = timers.catch_up_schedule(timer, every_ms)
+            if schedule is None:
+                return None
+            expressions += schedule.expressions
+        if expressions:
+            return timers.Schedule(tuple(expressions))
+    return None
 
 
 def is_restarted() -> bool:
     """Return whether Restart= has caused this start. Raises ProgramFailed."""
     return _show("NRestarts", _name()) not in {"", "0"}
+
+
+def _causes() -> list[str]:
+    """Return the timers that may have caused this start, directly or through Restart=."""
+    candidates = _timers()
+    running = [timer for timer in candidates if _is_running(timer)]
+    if candidates and not running and is_restarted():
+        return candidates
+    return running
+
+
+def _timers() -> list[str]:
+    triggers = _show("TriggeredBy", _name()).split()
+    return [unit for unit in triggers if unit.endswith(".timer")]
+
+
+def _is_running(timer: str) -> bool:
+    return _show("SubState", timer) == "running"
 
 
 def _name() -> str | None:

@@ -120,3 +120,33 @@ def test_an_extra_run_of_a_service_leaves_the_regular_run_to_its_timer(host: Mac
         "sh", "-c", "runuser -u daemon -g raftd -- raftctl jobs backup --rerun", check=False
     )
     assert (refused.returncode, "use sudo" in refused.stderr) == (7, True)
+
+
+def test_a_catch_up_start_leaves_the_regular_run_to_the_schedule(host: Machine) -> None:
+    def wait_for_runs(count: int) -> dict:
+        host.until(f"test $(raftctl jobs backup -o json | grep -c result) = {count}")
+        host.until("systemctl show -P SubState backup.timer | grep -x waiting")
+        return json.loads(host.sh("raftctl jobs -o json"))
+
+    def activate_timer(*offsets_s: int) -> None:
+        """Start a daily timer that has not fired for days, with times relative to now."""
+        timer = "[Timer]\nPersistent=true\nAccuracySec=1ms\nRandomizedDelaySec=2s\n"
+        for offset_s in offsets_s:
+            timer += host.sh(f"date -d '{offset_s} seconds' +OnCalendar=%T").strip() + "\n"
+        host.run("systemctl", "stop", "backup.timer")
+        host.write("/etc/systemd/system/backup.timer", timer)
+        host.sh("mkdir -p /var/lib/systemd/timers")
+        host.sh("touch -d '3 days ago' /var/lib/systemd/timers/stamp-backup.timer")
+        host.sh("systemctl daemon-reload; systemctl start backup.timer")
+
+    host.sh("ln -sf /usr/share/zoneinfo/Asia/Tokyo /etc/localtime")
+    host.run("systemctl", "start", "raftd@node1")
+    host.until("raftctl kv put a b")
+    install(host)
+    activate_timer(-21 * 3600)
+    assert wait_for_runs(1)["extra"]
+
+    # A second catch-up start is skipped, and the scheduled start runs the job.
+    activate_timer(-21 * 3600, 15)
+    host.until("journalctl -u backup | grep 'is not due'")
+    assert "extra" not in wait_for_runs(2)

@@ -10,7 +10,7 @@ import pytest
 
 from raftctl.commands.ha import jobs
 from raftd.ha.cluster.encoding import from_wire
-from raftd.ha.jobs import claims, drop_in, own_service, permits
+from raftd.ha.jobs import claims, drop_in, own_service, permits, timers
 from tests.raftctl.clock import Clock
 from tests.raftd.client.answers import base64, event, item
 from tests.support import canned
@@ -86,6 +86,7 @@ class Service:
         self._properties: dict[str, str] = {}
         monkeypatch.setattr(own_service, "text_of", lambda _: "0::/system.slice/backup.service\n")
         monkeypatch.setattr(own_service, "run", self._show)
+        monkeypatch.setattr(timers, "run", lambda *_, **__: "Persistent=no\n")
 
     def begin(self, *, by_timer: bool = False, restarts: int = 0) -> str:
         """Begin a new invocation, and return its ID."""
