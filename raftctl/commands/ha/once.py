@@ -144,12 +144,12 @@ def once(
         overdue_ms = None if overdue is None else overdue * 1000
         job = Job(session, name, settings.every_s * 1000, overdue_ms)
         if ended:
-            _end(job, f"{os.environ['INVOCATION_ID']}.", _result())
+            _end(job, name, f"{os.environ['INVOCATION_ID']}.", _result())
             return ExitCode.OK
         run = f"{os.environ.get('INVOCATION_ID', '')}.{secrets.token_hex(8)}"
         last = job.claim(run, retries=retries, waits=bool(command))
     if last is None and command:
-        return _run(job, run, command)
+        return _run(job, name, run, command)
     if last is None:
         if session.printer.terminal:  # not in scripts and crontabs
             session.printer.lines([f"{name} is due and is now recorded as run: run it now"])
@@ -212,21 +212,28 @@ def _errors_as_255() -> Iterator[None]:
         raise Failure(message, ExitCode.CANNOT_TELL) from error
 
 
-def _run(job: Job, run: str, command: Sequence[str]) -> int:
+def _run(job: Job, name: str, run: str, command: Sequence[str]) -> int:
     try:
         status = child.run(command)
     except Failure as failure:
-        _end(job, run, str(failure))
+        _end(job, name, run, str(failure))
         raise
-    _end(job, run, f"status {status}" if status else SUCCESS)
+    _end(job, name, run, f"status {status}" if status else SUCCESS)
     return status
 
 
-def _end(job: Job, run: str, result: str) -> None:
+def _end(job: Job, name: str, run: str, result: str) -> None:
     try:
-        job.end(run, result)
+        ended = job.end(run, result)
     except Failure as failure:
         once_install.warn(f"cannot record the result of the job: {failure}")
+        return
+    if ended is not None and ended.is_extra and result != SUCCESS:
+        once_install.warn(
+            f"the extra run of {name} failed. Before the next manual attempt, run"
+            f" `raftctl jobs {name} --rerun`. Otherwise, that attempt can count as the regular run,"
+            " and all hosts then skip the next scheduled run"
+        )
 
 
 def _result() -> str:

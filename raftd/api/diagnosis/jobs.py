@@ -46,7 +46,11 @@ def _job(job: str, run: Run, now_ms: int) -> Iterator[Finding]:
         yield finding("job-lost", job, cause, f"raftctl jobs {quote(job)} --rerun")
     elif run.result not in {None, SUCCESS}:
         command = f"journalctl --since @{run.started_ms // 1000}"
-        yield finding("job-failed", job, f"{which} failed: {run.result}", command, run.node)
+        cause = (
+            f"{which} failed: {run.result}. To repeat the run without skipping the next scheduled"
+            f" one, run `raftctl jobs {quote(job)} --rerun` before each manual attempt"
+        )
+        yield finding("job-failed", job, cause, command, run.node)
     if jobs.is_overdue(run, now_ms):
         cause = f"the job has not run for {age}; its period is {duration(run.every_ms)}"
         if run.overdue_ms is not None:

@@ -107,15 +107,19 @@ class Job:
         permits.use()
         return skipped_for
 
-    def end(self, run: str, result: str) -> None:
-        """Record the result of the run whose ID begins with `run`, unless a newer run exists."""
+    def end(self, run: str, result: str) -> Run | None:
+        """Record the result of the run whose ID begins with `run`, unless a newer run exists.
 
-        def attempt() -> None:
+        Returns that run as it was before, or None if it was not waiting for a result."""
+
+        def attempt() -> Run | None:
             last = last_run(self._session, self._name)
             if last is not None and last.id.startswith(run) and last.result is None:
                 self._replace(last, _ended(last, result))
+                return last
+            return None
 
-        self._with_retries(attempt)
+        return self._with_retries(attempt)
 
     def retire(self, last: Run) -> None:
         """Let the record of `last` expire with its period, unless a new run replaces it. Until

@@ -261,3 +261,11 @@ def test_a_service_name_stands_for_the_job_in_its_drop_in(raftctl, starts, tmp_p
     assert "one extra run of backup " in raftctl("jobs", name, "--rerun").text
     assert starts()
     assert shown(raftctl)["extra"]
+
+
+@pytest.mark.parametrize(("is_extra", "status"), [(True, 1), (True, 0), (False, 1)])
+def test_a_failed_extra_run_says_that_its_permit_is_used_up(raftctl, starts, is_extra, status):
+    if is_extra:
+        raftctl(*RERUN)
+    done = raftctl(*NIGHTLY, "--", "exit", str(status))
+    assert ("`raftctl jobs backup --rerun`" in done.err) == (is_extra and status != 0)

@@ -97,6 +97,7 @@ async def test_each_record_of_a_job_has_its_finding(autojump_clock, tmp_path):
             *(("job-lost", job) for job in ("it's rebooted", "killed")),
         ]
         assert seen["job-failed", "failed"].host == "n2"
+        assert "`raftctl jobs failed --rerun`" in seen["job-failed", "failed"].cause
         assert seen["job-lost", "it's rebooted"].command.endswith("""'"'"'s rebooted' --rerun""")
         await cluster.crash("n3")
         await trio.sleep(20)
