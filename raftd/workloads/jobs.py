@@ -45,6 +45,9 @@ class Run(NamedTuple):
     """Whether this run, or the run that it retries, had a permit or was a catch-up run."""
     overdue_ms: int | None = None
     """The value of --overdue, if it was given."""
+    is_superseded: bool = False
+    """Whether the next run began before this run had a result, which can then no longer be
+    recorded. The caller fills it in, and it is not stored."""
 
     @property
     def overdue_after_ms(self) -> int:
@@ -115,7 +118,9 @@ def why_lost(run: Run, host: Sighting) -> str | None:
 
 def is_running(run: Run, now_ms: int) -> bool:
     """Return whether the run counts as running. After a whole period, its state is unknown."""
-    return run.result is None and run.lost is None and now_ms - run.started_ms < run.every_ms
+    if run.result is not None or run.lost is not None or run.is_superseded:
+        return False
+    return now_ms - run.started_ms < run.every_ms
 
 
 def is_overdue(run: Run, now_ms: int) -> bool:

@@ -130,20 +130,21 @@ def _now_ms(losses: Losses) -> int:
 
 
 def _with_losses(runs: list[tuple[str, Run]], losses: Losses) -> Iterator[tuple[str, Run]]:
-    """Yield the runs, which are ordered newest first for each job, with `lost` filled in.
+    """Fill in `lost` and `is_superseded` of runs that are ordered newest first for each job.
 
     Only the newest run of a job can record its result. An older run without a result counts as lost
     if the next run was a retry or an extra run.
     """
     newer: dict[str, Run] = {}
     for job, run in runs:
+        is_superseded = job in newer and run.result is None
         if job in newer:
             is_repeated = newer[job].retry or newer[job].is_extra
-            lost = "it was repeated" if is_repeated and run.result is None else None
+            lost = "it was repeated" if is_repeated and is_superseded else None
         else:
             lost = losses.why(run)
         newer[job] = run
-        yield job, run._replace(lost=lost)
+        yield job, run._replace(lost=lost, is_superseded=is_superseded)
 
 
 def _row(job: str, run: Run, now_ms: int, *, is_last: bool) -> Row:
@@ -159,6 +160,8 @@ def _row(job: str, run: Run, now_ms: int, *, is_last: bool) -> Row:
         status = Cell(f"lost: {run.lost}", "bad")
     elif is_running(run, now_ms):
         status, duration_ms = Cell("running"), age_ms
+    elif run.is_superseded:
+        status = Cell("its end is not known: the next run began first", "strong")
     else:
         status = Cell("its end is not known", "strong")
     row = [
@@ -174,7 +177,7 @@ def _row(job: str, run: Run, now_ms: int, *, is_last: bool) -> Row:
 
 
 def _as_json(job: str, run: Run) -> dict[str, Any]:
-    """Return a run as JSON. A run without `result` has not finished, or is `lost`."""
+    """Return a run as JSON. A run without `result` is unfinished, `lost` or `superseded`."""
     found = {
         "job": job,
         "node": run.node,
@@ -182,6 +185,7 @@ def _as_json(job: str, run: Run) -> dict[str, Any]:
         "ended_ms": run.ended_ms,
         "result": run.result,
         "lost": run.lost,
+        "superseded": run.is_superseded or None,
         "retry": run.retry or None,
         "extra": run.is_extra or None,
         "every_ms": run.every_ms,

@@ -269,3 +269,13 @@ def test_a_failed_extra_run_says_that_its_permit_is_used_up(raftctl, starts, is_
         raftctl(*RERUN)
     done = raftctl(*NIGHTLY, "--", "exit", str(status))
     assert ("`raftctl jobs backup --rerun`" in done.err) == (is_extra and status != 0)
+
+
+def test_a_run_that_the_next_run_has_superseded_is_not_shown_as_running(raftctl, store, starts):
+    store.put(json.dumps(EXTRA_RUN))
+    assert starts()
+    text = raftctl("jobs", "backup", columns=140).text
+    assert "running" not in text
+    assert "its end is not known: the next run began first" in text
+    lines = raftctl("jobs", "backup", "-o", "json").text.splitlines()
+    assert [json.loads(line).get("superseded") for line in lines] == [None, True]
