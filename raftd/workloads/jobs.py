@@ -60,6 +60,11 @@ class Run(NamedTuple):
         return max(self.period_began_ms + self.every_ms, self.started_ms)
 
     @property
+    def is_lost_in_reboot(self) -> bool:
+        """Whether the run is lost because of a reboot. Any other lost run may still be running."""
+        return self.lost == _rebooted(self.node)
+
+    @property
     def has_failed(self) -> bool:
         return self.lost is not None or self.result not in {None, SUCCESS}
 
@@ -110,10 +115,14 @@ def why_lost(run: Run, host: Sighting) -> str | None:
     if not host.is_member:
         return f"{run.node} is no longer a member"
     if run.boot and host.boot and run.boot != host.boot:
-        return f"{run.node} has rebooted"
+        return _rebooted(run.node)
     if host.is_alive is False:
         return "its raftctl process has exited"
     return f"{run.node} does not respond" if host.silent_ms >= SILENCE_MS else None
+
+
+def _rebooted(node: str) -> str:
+    return f"{node} has rebooted"
 
 
 def is_running(run: Run, now_ms: int) -> bool:

@@ -61,9 +61,9 @@ def jobs(session: CommandSession, name: str | None, count: int | None, rerun: bo
     --overdue` sets. In that case, check its timer and `systemctl --failed` on all hosts. A run is
     lost if its host rebooted before the run finished, or has not responded for 15 seconds.
 
-    To test a job or to repeat a run, use --rerun as root, and start the job on the same host within
-    10 minutes. This extra run does not delay the next regular run. The permit ends when any host
-    starts a run. --rerun exits with status 6 while the job is running.
+    To test a job or to repeat a run, use --rerun as root on any one host, and start the job on that
+    host within 10 minutes. This extra run does not delay the next regular run. The permit ends when
+    any host starts a run. --rerun exits with status 6 while the job is running.
 
     To remove the record of a retired job, run `raftctl kv delete raftd/jobs/NAME`.
     """

@@ -34,9 +34,11 @@ def rerun(session: CommandSession, name: str, last: Run | None, now_ms: int) -> 
     lines = [f"This host may start one extra run of {name} until {formats.moment(until_ms)}."]
     if last is None and not units:
         lines.append(f"No run of {name} is recorded yet, so check that the name is correct.")
+    elif last is not None and last.is_lost_in_reboot:
+        lines.append(f"The last run was lost: {last.lost}. It may have finished before the reboot.")
     elif last is not None and last.lost:
         lines.append(f"The last run was lost, so first check that it has stopped on {last.node}.")
-    lines.append(f"To start it, {step}.")
+    lines.append(f"To start it on this host, {step}.")
     session.printer.lines(map(clean, lines))
 
 

@@ -38,10 +38,14 @@ def _job(job: str, run: Run, now_ms: int) -> Iterator[Finding]:
     age = duration(abs(now_ms - run.started_ms))
     which = f"the run that started on {run.node} {age} ago"
     if run.lost:
+        if run.is_lost_in_reboot:
+            state = "The job is no longer running, but it may have finished before the reboot"
+        else:
+            state = "The job may have finished or may still be running"
         cause = (
-            f"{which} has no recorded result: {run.lost}. The job may have finished or may still"
-            f" be running, so check {run.node} first. To repeat the run, permit an extra run and"
-            " start the job on the same host"
+            f"{which} has no recorded result: {run.lost}. {state}, so check {run.node} first."
+            " To repeat the run, permit an extra run on any one host that has the job, and then"
+            " start the job on the host where you permitted it"
         )
         yield finding("job-lost", job, cause, f"raftctl jobs {quote(job)} --rerun")
     elif run.result not in {None, SUCCESS}:

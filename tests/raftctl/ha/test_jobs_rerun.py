@@ -279,3 +279,12 @@ def test_a_run_that_the_next_run_has_superseded_is_not_shown_as_running(raftctl,
     assert "its end is not known: the next run began first" in text
     lines = raftctl("jobs", "backup", "-o", "json").text.splitlines()
     assert [json.loads(line).get("superseded") for line in lines] == [None, True]
+
+
+def test_a_run_whose_host_has_rebooted_needs_no_check(raftctl, store, monkeypatch):
+    store.put(json.dumps(OTHER_RUN | {"boot": "earlier"}))
+    monkeypatch.setattr("raftd.ha.jobs.losses.Losses._later_boot", lambda *_: "later")
+    text = raftctl(*RERUN).text
+    assert "node2 has rebooted" in text
+    assert "has stopped" not in text
+    assert "To start it on this host, run" in text

@@ -99,6 +99,9 @@ async def test_each_record_of_a_job_has_its_finding(autojump_clock, tmp_path):
         assert seen["job-failed", "failed"].host == "n2"
         assert "`raftctl jobs failed --rerun`" in seen["job-failed", "failed"].cause
         assert seen["job-lost", "it's rebooted"].command.endswith("""'"'"'s rebooted' --rerun""")
+        assert "still be running" not in seen["job-lost", "it's rebooted"].cause
+        assert "still be running" in seen["job-lost", "killed"].cause
+        assert "on any one host" in seen["job-lost", "killed"].cause
         await cluster.crash("n3")
         await trio.sleep(20)
         later(cluster, 1000)
