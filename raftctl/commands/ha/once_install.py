@@ -76,6 +76,24 @@ def uninstall(session: CommandSession, unit: str, *, may_be_missing: bool, dry_r
     else:
         state = "would be removed" if dry_run else "removed"
         session.printer.lines([f"{path}  {state}"])
+    if changed:
+        _warn_about_timers(unit)
+
+
+def _warn_about_timers(unit: str) -> None:
+    from raftd.ha.jobs import drop_in  # noqa: PLC0415 - rarely needed
+
+    try:
+        timers = drop_in.timers_of(unit)
+    except Failure as failure:
+        warn(f"cannot check whether a timer still starts {unit}: {failure}")
+        return
+    for timer in timers:
+        warn(
+            f"{timer} still starts {unit}. Without the drop-in, this host runs the job even if"
+            f" another host has run it. To prevent that, run"
+            f" `systemctl disable --now {shlex.quote(timer)}`"
+        )
 
 
 def _retire(session: CommandSession, name: str) -> None:

@@ -150,3 +150,6 @@ def test_a_catch_up_start_leaves_the_regular_run_to_the_schedule(host: Machine) 
     activate_timer(-21 * 3600, 15)
     host.until("journalctl -u backup | grep 'is not due'")
     assert "extra" not in wait_for_runs(2)
+    assert (
+        "backup.timer still starts" in host.run("raftctl", "once", "--uninstall", "backup").stderr
+    )

@@ -75,3 +75,17 @@ def test_a_run_that_is_claimed_concurrently_keeps_its_record(raftctl, fake_node,
     fake_node.answers["Txn"] = store.txn_after_another_claim
     assert raftctl(*UNINSTALL).code == 0
     assert store.record() == OTHER_RUN
+
+
+@pytest.mark.parametrize(
+    ("state", "file_state", "warns"),
+    [("waiting", "disabled", True), ("dead", "enabled", True), ("dead", "disabled", False)],
+)
+def test_uninstall_warns_if_a_timer_still_starts_the_service(
+    raftctl, store, monkeypatch, state, file_state, warns
+):
+    answers = {"TriggeredBy": "dump.path a.timer", "SubState": state, "UnitFileState": file_state}
+    monkeypatch.setattr(drop_in, "run", lambda *words, **_: answers[words[3]] if words[3:] else "")
+    done = raftctl(*UNINSTALL)
+    assert done.code == 0
+    assert ("`systemctl disable --now a.timer`" in done.err) == warns
