@@ -90,8 +90,7 @@ def jobs(session: CommandSession, name: str | None, count: int | None, rerun: bo
             schedule = {"overdue": is_overdue(run, now_ms), "due_ms": run.due_ms}
             printer.json(_as_json(job, run) | ({} if name else schedule))
     elif runs:
-        heads = _HEADS if name else (*_HEADS, Column("DUE"))
-        rows = [_row(job, run, now_ms, is_last=name is None) for job, run in runs]
+        heads, rows = _table(runs, now_ms, is_history=name is not None)
         printer.lines(table.render(heads, rows, printer.columns, printer.paint))
     else:
         printer.lines(["no job has run"])
@@ -145,6 +144,25 @@ def _with_losses(runs: list[tuple[str, Run]], losses: Losses) -> Iterator[tuple[
             lost = losses.why(run)
         newer[job] = run
         yield job, run._replace(lost=lost, is_superseded=is_superseded)
+
+
+def _table(
+    runs: list[tuple[str, Run]], now_ms: int, *, is_history: bool
+) -> tuple[list[Column], list[Row]]:
+    """Return the columns and rows for the history of one job, or for the last runs of all jobs."""
+    heads = list(_HEADS)
+    shows_kind = is_history and any(run.is_extra for _, run in runs)
+    if shows_kind:
+        heads.append(Column("KIND"))
+    if not is_history:
+        heads.append(Column("DUE"))
+    rows: list[Row] = []
+    for job, run in runs:
+        row = list(_row(job, run, now_ms, is_last=not is_history))
+        if shows_kind:
+            row.append(Cell("extra" if run.is_extra else "regular"))
+        rows.append(row)
+    return heads, rows
 
 
 def _row(job: str, run: Run, now_ms: int, *, is_last: bool) -> Row:

@@ -288,3 +288,14 @@ def test_a_run_whose_host_has_rebooted_needs_no_check(raftctl, store, monkeypatc
     assert "node2 has rebooted" in text
     assert "has stopped" not in text
     assert "To start it on this host, run" in text
+
+
+def test_the_history_marks_extra_runs_in_an_additional_column(raftctl, starts):
+    def last_column():
+        return [line.split()[-1] for line in raftctl("jobs", "backup").text.splitlines()]
+
+    starts()
+    assert last_column() == ["STATUS", "success"]
+    raftctl(*RERUN)
+    starts()
+    assert last_column() == ["KIND", "extra", "regular"]
