@@ -40,7 +40,7 @@ _WITHOUT_SETTING = ("address", "disk", "remove_address", "no_check", "no_preflig
 _EXAMPLES = """
 raftctl units add 192.0.2.10/24 --check http://localhost/
 raftctl units add nginx --address 192.0.2.10/24 --ttl 3s
-raftctl units add nginx --check http://localhost/ --preflight 'nginx -t'
+raftctl units add nginx --preflight 'nginx -t'
 raftctl units add postgresql --disk shop --address 192.0.2.10/24
 raftctl units add 192.0.2.10/24 2001:db8::10/64 --name web
 """
