@@ -18,7 +18,13 @@
     dry_run: "{{ ['--dry-run'] if ansible_check_mode else [] }}"
     # With --check, raftctl cannot preview anything on a host that still lacks its node or packages.
     is_ready: "{{ not ansible_check_mode or (own.state == 'member' and not missing_packages) }}"
+    # In YAML, a list whose last entry was deleted is null.
+    wanted_services: "{{ raftd_services | default([], true) }}"
+    wanted_jobs: "{{ raftd_jobs | default([], true) }}"
+    removed_services: "{{ raftd_removed_services | default([], true) }}"
+    removed_jobs: "{{ raftd_removed_jobs | default([], true) }}"
   tasks:
+    - import_tasks: tasks/validate.yml
     - import_tasks: tasks/find-cluster.yml
     - import_tasks: tasks/install.yml
     - import_tasks: tasks/join.yml
@@ -27,22 +33,22 @@
     # Removals come first, so that another service can take over an address.
     - name: Remove services
       include_tasks: tasks/remove-service.yml
-      loop: "{{ raftd_removed_services }}"
+      loop: "{{ removed_services }}"
       loop_control: {loop_var: unit}
       when: own.state == 'member'
 
     - name: Remove jobs
       include_tasks: tasks/remove-job.yml
-      loop: "{{ raftd_removed_jobs }}"
+      loop: "{{ removed_jobs }}"
       loop_control: {loop_var: job_name}
       when: own.state == 'member'
 
     - name: Set up services
       include_tasks: tasks/service.yml
-      loop: "{{ raftd_services }}"
+      loop: "{{ wanted_services }}"
       loop_control: {loop_var: service, label: "{{ service.unit }}"}
 
     - name: Set up jobs
       include_tasks: tasks/job.yml
-      loop: "{{ raftd_jobs }}"
+      loop: "{{ wanted_jobs }}"
       loop_control: {loop_var: job, label: "{{ job.name }}"}

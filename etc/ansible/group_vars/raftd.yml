@@ -9,6 +9,9 @@ raftd_services:
       - --check=http://localhost/
       # `nginx -t` binds the listen addresses, so it fails on standbys if one is the floating address.
       - --preflight=nginx -t
+  # An address without a service:
+  # - unit: 192.0.2.11/24
+  #   options: [--check-tcp=53]
 
 # To remove a service or an address, delete it above and list it here, as in [nginx, 192.0.2.11].
 raftd_removed_services: []

@@ -9,6 +9,8 @@
 
 - name: Show the warnings about {{ service.unit }} on the {{ position }}
   vars:
-    warnings: "{{ (added.stdout | from_json).warnings + added.stderr_lines }}"
+    result: "{{ added.stdout | from_json }}"
+    losses: "{{ result.dropped | map('regex_replace', '^', 'the set loses ') | list }}"
+    warnings: "{{ losses + result.warnings + added.stderr_lines }}"
   debug: {msg: "{{ warnings }}"}
   when: warnings | length > 0

@@ -12,7 +12,7 @@
     lines: "{{ dpkg.stdout_lines | select('match', 'installed ') | list }}"
     installed: "{{ lines | map('replace', 'installed ', '') | list }}"
   set_fact:
-    missing_packages: "{{ (['raftd'] + raftd_packages) | difference(installed) }}"
+    missing_packages: "{{ (['raftd'] + raftd_packages | default([], true)) | difference(installed) }}"
     # The apt module installs python3-apt if necessary, but fails without it under --check.
     can_use_apt: "{{ not ansible_check_mode or 'python3-apt' in installed }}"
 

@@ -4,7 +4,7 @@
 
 - name: Set up the service
   vars:
-    words: "{{ ['raftctl', 'units', 'add', service.unit, '--output=json'] + service.options | default([]) }}"
+    words: "{{ ['raftctl', 'units', 'add', service.unit, '--output=json'] + service.options | default([], true) }}"
     add: "{{ words | map('quote') | join(' ') }}"
     responses: "{{ ansible_play_hosts | map('extract', hostvars, 'preview') | selectattr('stdout', 'defined') | list }}"
     previews: "{{ responses | map(attribute='stdout') | map('from_json') | list }}"
@@ -28,11 +28,25 @@
       register: preview
       when: is_ready
 
+    - name: Stop if the holder of {{ service.unit }} would lose an address
+      vars:
+        result: "{{ preview.stdout | from_json }}"
+        # Only addresses are both dropped from the setup and stopped.
+        lost: "{{ result.dropped | intersect(result.stopped) }}"
+        unconfirmed: "{{ lost | difference(service.drop_addresses | default([], true)) }}"
+      fail:
+        msg: >-
+          This would take down {{ unconfirmed | join(', ') }}. Correct the options, or confirm the
+          change with `drop_addresses: {{ lost | to_json }}` beside them.
+      when:
+        - is_ready and inventory_hostname == holder
+        - unconfirmed | length > 0
+
     - name: Stop if the health check fails on the holder of {{ service.unit }}
       vars:
         result: "{{ preview.stdout | from_json }}"
       fail:
-        msg: "{{ ['the health check fails: ' ~ result.check.failure] + result.warnings }}"
+        msg: "Nothing was applied, because the health check fails: {{ result.check.failure }}"
       when:
         - is_ready and needs_proof and inventory_hostname == holder
         - result.check is not none and not result.check.passes

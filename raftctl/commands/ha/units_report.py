@@ -124,7 +124,8 @@ def about_hosts(plan: Plan, queue: Sequence[Candidate], status: Mapping[str, Any
     if status.get("restore_wait_ms"):
         yield f"{plan.unit} cannot start until the wait after the restore or recovery has ended"
     elif len({node, *(each.node for each in queue)} - unable) < 2:
-        yield f"{plan.unit} has no standby yet, so the loss of one host would stop it"
+        lack = "no eligible standby" if unable else "no standby"
+        yield f"{plan.unit} has {lack} at present, so the loss of one host would stop it"
     if check and (warning := false_match(check, [plan.unit], node)):
         yield f"{plan.unit}: {warning}"
     if any(each.node == node and each.status is Status.BROKEN for each in queue):

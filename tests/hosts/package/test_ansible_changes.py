@@ -50,6 +50,27 @@ def test_a_change_reaches_the_holder_first_and_a_mistyped_check_reaches_no_host(
     assert moves_from("none", site.hosts["node1"]) == "node3"
 
 
+def test_a_mistake_in_the_variables_takes_nothing_down(site):
+    site.run(**nginx_with(ADDRESS) | {"raftd_jobs": None})
+    mistyped_key = {"raftd_services": [{"unit": "nginx", "option": [ADDRESS]}]}
+    contradiction = nginx_with(ADDRESS) | {"raftd_removed_services": ["nginx.service"]}
+    other_address = "--address=192.0.2.19/24"
+    for variables, message in (
+        (mistyped_key, "has the unknown keys ['option']"),
+        (contradiction, "both set up and removed: nginx."),
+        (nginx_with(other_address), "This would take down 192.0.2.10."),
+    ):
+        assert message in site.run_without_effect(fails=True, **variables).output
+    site.control.sh(FETCH)
+    run = site.run(**nginx_with(other_address, drop_addresses=["192.0.2.10"]))
+    assert (run.changed, "the set loses 192.0.2.10" in run.output) == (ALL, True)
+
+    # The control host still has a persistent connection to this host.
+    site.hosts.cut("node3")
+    run = site.run(fails=True, **nginx_with(other_address, "--ttl=20s"))
+    assert run.changed == {"node1", "node2"}
+
+
 def test_a_check_that_raftd_only_warns_about_stops_the_playbook_before_the_standbys(site):
     address = {"unit": "192.0.2.11/24", "options": ["--check-tcp=22"]}
     site.run(raftd_services=[address], raftd_jobs=[])
