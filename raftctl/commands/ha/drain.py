@@ -85,7 +85,8 @@ def run_drain(
     route = drain_targets.choose(session, name, before, warnings)
     if strict:
         drain_strict.refuse_outages(session, route)
-    who, eviction = _drain_node(session, name, before, route, force=force)
+    with drain_targets.moves_requested(session, route):
+        who, eviction = _drain_node(session, name, before, force=force)
     drain_targets.warn(route, warnings)
     if not for_reboot:
         turns.keep_drained(session, who)
@@ -142,12 +143,7 @@ def _describe_unit(
 
 
 def _drain_node(
-    session: CommandSession,
-    name: str | None,
-    before: dict[str, list[Candidate]],
-    route: drain_targets.Route,
-    *,
-    force: bool,
+    session: CommandSession, name: str | None, before: dict[str, list[Candidate]], *, force: bool
 ) -> tuple[str, Eviction]:
     """Drain the node, or leave a request for a node that the leader cannot reach. Return the node's
     name, and the eviction for its services."""
@@ -166,7 +162,6 @@ def _drain_node(
     if survey.units(session, stale=True):
         # The node also writes this key, but slightly later, and older releases do not write it.
         try:
-            drain_targets.request_moves(session, route)
             _put_key(session, who, "")
         except Failure as failure:
             raise Failure(

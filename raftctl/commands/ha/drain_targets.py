@@ -7,12 +7,14 @@ address or a mount of the set. It does so with an ordinary move request.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import NamedTuple
 
 from raftctl.diagnosis.switchover_warnings import SwitchoverWarnings
 from raftd.client import calls
 from raftd.client.values import Compare, Put, Txn
+from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.session import Session, fetch_status
@@ -94,8 +96,24 @@ def warn(route: Route, warnings: SwitchoverWarnings) -> None:
         warnings.warn_about_preflight(unit, standby)
 
 
-def request_moves(session: Session, route: Route) -> None:
-    """Request the route's moves, unless an administrator has requested others. Raises Failure."""
-    for unit, target in route.targets.items():
-        key = f"{MOVES}{unit}"
-        survey.do(session, calls.txn(Txn([Compare(key, absent=True)], [Put(key, target)])))
+@contextmanager
+def moves_requested(session: Session, route: Route) -> Iterator[None]:
+    """Request the route's moves, unless an administrator has requested others.
+
+    The block drains the node. The requests must come first, because an agent may see the drain
+    immediately. If the drain fails, they are withdrawn."""
+    requested = {}
+    try:
+        for unit, target in route.targets.items():
+            key = f"{MOVES}{unit}"
+            request = Txn([Compare(key, absent=True)], [Put(key, target)])
+            if survey.do(session, calls.txn(request)).succeeded:
+                requested[unit] = target
+    except Failure:
+        session.close()  # A node can be drained without a quorum, so the drain continues.
+    try:
+        yield
+    except Failure:
+        for unit, target in requested.items():
+            survey.withdraw_move(session, unit, target)
+        raise

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 import click
 
 from raftctl.commands.ha import units_prefer
@@ -12,9 +10,7 @@ from raftctl.diagnosis.switchover_warnings import SwitchoverWarnings
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.completion import complete_members, complete_units
 from raftctl.parsing.options import Command, pass_session
-from raftd.client import calls
 from raftd.client.protocol import KV, NODE
-from raftd.client.values import Compare, Delete, Txn
 from raftd.ha.base import text
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
@@ -124,13 +120,6 @@ def _check_eviction(eviction: Eviction, name: str, before: str, node: str) -> No
         )
 
 
-def _withdraw(session: CommandSession, name: str, node: str) -> None:
-    """Delete the request for a move that was refused, so that it does not happen later."""
-    key = f"{MOVES}{name}"
-    with suppress(Failure):
-        survey.do(session, calls.txn(Txn([Compare(key, value=node)], [Delete(key)])))
-
-
 def _wait(session: CommandSession, eviction: Eviction, name: str, before: str, node: str) -> None:
     """Wait until `node` runs the service. Raises Failure if the switchover fails."""
 
@@ -140,7 +129,7 @@ def _wait(session: CommandSession, eviction: Eviction, name: str, before: str, n
             _check_eviction(eviction, name, before, node)
         except Failure as failure:
             if failure.code is ExitCode.REFUSED:
-                _withdraw(session, name, node)
+                survey.withdraw_move(session, name, node)
             raise
 
     def runs(found: Survey) -> bool | None:

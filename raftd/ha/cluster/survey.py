@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 from shlex import quote
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from raftd.client import calls
 from raftd.client.protocol import LEASES, NODE
-from raftd.client.values import Delete, Txn
+from raftd.client.values import Compare, Delete, Txn
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster.keys import below
@@ -185,6 +186,13 @@ def forget(session: Session, name: str) -> bool:
     if deletions:
         do(session, calls.txn(Txn([], deletions)))
     return bool(deletions)
+
+
+def withdraw_move(session: Session, name: str, node: str) -> None:
+    """Delete the request for a move that was refused, so that it does not happen later."""
+    key = f"{MOVES}{name}"
+    with suppress(Failure):
+        do(session, calls.txn(Txn([Compare(key, value=node)], [Delete(key)])))
 
 
 def until(

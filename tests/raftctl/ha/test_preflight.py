@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.raftctl.ha.units_cluster import cluster
+from tests.raftctl.ha.units_cluster import cluster, cluster_with_transactions
 from tests.raftd.client.answers import base64
 
 __all__ = ["cluster"]
@@ -57,12 +57,25 @@ def test_a_drain_requests_the_suitable_standby_unless_a_move_is_pending(
         transactions.append(asked)
         return {"succeeded": True, "revision": 42, "failed": [], "results": []}
 
-    fake_node.answers["Txn"] = txn
+    def drain(_):
+        assert transactions, "an agent may see the drain immediately"
+        return {"name": "node1"}
+
+    fake_node.answers.update(Txn=txn, Drain=drain)
     assert raftctl("drain", "--strict").code == 0
     (request,) = transactions
     key = base64("raftd/moves/app.service")
     assert [(put["put"], put["value"]) for put in request["then"]] == [(key, base64("node3"))]
     assert [compare["key"] for compare in request["compare"]] == [key]
+
+
+def test_a_failed_drain_withdraws_its_move_request(raftctl, cluster, fake_node, monkeypatch):
+    with_transactions = cluster_with_transactions(fake_node, monkeypatch)
+    with_transactions.keys = cluster.keys
+    with_transactions.units["app.service"].append(("node3", "waits"))
+    del fake_node.answers["Drain"]
+    assert raftctl("drain").code != 0
+    assert "raftd/moves/app.service" not in cluster.keys
 
 
 def test_a_failing_holder_can_be_drained(raftctl, cluster):
