@@ -161,6 +161,8 @@ def _table(
         row = list(_row(job, run, now_ms, is_last=not is_history))
         if shows_kind:
             row.append(Cell("extra" if run.is_extra else "regular"))
+        if not is_history:
+            row.append(Cell("now" if run.due_ms <= now_ms else formats.moment(run.due_ms)))
         rows.append(row)
     return heads, rows
 
@@ -182,16 +184,13 @@ def _row(job: str, run: Run, now_ms: int, *, is_last: bool) -> Row:
         status = Cell("its end is not known: the next run began first", "strong")
     else:
         status = Cell("its end is not known", "strong")
-    row = [
+    return [
         Cell(job),
         Cell(formats.moment(run.started_ms)),
         Cell(run.node),
         Cell("-" if duration_ms is None else formats.duration(duration_ms)),
         status,
     ]
-    if is_last:
-        row.append(Cell("now" if run.due_ms <= now_ms else formats.moment(run.due_ms)))
-    return row
 
 
 def _as_json(job: str, run: Run) -> dict[str, Any]:

@@ -14,6 +14,7 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
 from raftd.ha.cluster import discovery
+from raftd.ha.jobs import own_service
 from raftd.ha.jobs.claims import Job, last_run
 from raftd.workloads.keys import JOBS
 
@@ -81,10 +82,8 @@ def uninstall(session: CommandSession, unit: str, *, may_be_missing: bool, dry_r
 
 
 def _warn_about_timers(unit: str) -> None:
-    from raftd.ha.jobs import drop_in  # noqa: PLC0415 - rarely needed
-
     try:
-        timers = drop_in.timers_of(unit)
+        timers = own_service.pending_timers(unit)
     except Failure as failure:
         warn(f"cannot check whether a timer still starts {unit}: {failure}")
         return

@@ -147,7 +147,7 @@ def about_settings(plan: Plan, found: Mapping[str, Any]) -> Iterator[str]:
             f"this TTL leaves {plan.unit} only {stop_s:g} s to stop in a network partition before"
             " it is killed: keep the default TTL for a service that stores data"
         )
-    fails = found["check"] and not found["check"]["passes"]
+    fails = _fails(found["check"])
     if check is not None and check.runs_on_standbys(plan.names) and fails and not check.exclusive:
         yield f"{plan.unit} moves to, or stays on, another host if the check passes there"
     if check is not None and not check.runs_on_standbys(plan.names):

@@ -95,22 +95,6 @@ def uninstall(unit: str, *, dry_run: bool) -> Change:
     return Change(path, changed=True, job=_job_in(text))
 
 
-def timers_of(unit: str) -> list[str]:
-    """Return the timers that will start the service, now or after a boot. Raises ProgramFailed."""
-    timers = []
-    for trigger in _show("TriggeredBy", unit).split():
-        if not trigger.endswith(".timer"):
-            continue
-        is_pending = _show("SubState", trigger) in {"waiting", "running"}
-        if is_pending or _show("UnitFileState", trigger) == "enabled":
-            timers.append(trigger)
-    return timers
-
-
-def _show(name: str, unit: str) -> str:
-    return run("systemctl", "show", "-P", name, "--", unit).strip()
-
-
 def units_of(job: str) -> list[str]:
     """Return the services on this host whose drop-in names the job."""
     pattern = Path(_PATH.format("*"))

@@ -1,7 +1,7 @@
-"""Asks systemd why it has started the service in which this process runs.
+"""Asks systemd about a job's service: which timers start it, and why it has started this process.
 
-$TRIGGER_UNIT cannot answer that. After a timer has fired, systemd keeps the variable for all later
-starts of the service, including manual ones.
+$TRIGGER_UNIT cannot answer the latter. After a timer has fired, systemd keeps the variable for all
+later starts of the service, including manual ones.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from raftd.ha.jobs import timers
 
 def is_started_by_timer() -> bool:
     """Return whether a timer is waiting for this start to finish. Raises ProgramFailed."""
-    return any(_is_running(timer) for timer in _timers())
+    return any(_is_running(timer) for timer in _timers(_name()))
 
 
 def catch_up_schedule(every_ms: int) -> timers.Schedule | None:
@@ -41,17 +41,27 @@ def is_restarted() -> bool:
     return _show("NRestarts", _name()) not in {"", "0"}
 
 
+def pending_timers(service: str) -> list[str]:
+    """Return the timers that will start the service, now or after a boot. Raises ProgramFailed."""
+    pending = []
+    for timer in _timers(service):
+        is_active = _show("SubState", timer) in {"waiting", "running"}
+        if is_active or _show("UnitFileState", timer) == "enabled":
+            pending.append(timer)
+    return pending
+
+
 def _causes() -> list[str]:
     """Return the timers that may have caused this start, directly or through Restart=."""
-    candidates = _timers()
+    candidates = _timers(_name())
     running = [timer for timer in candidates if _is_running(timer)]
     if candidates and not running and is_restarted():
         return candidates
     return running
 
 
-def _timers() -> list[str]:
-    triggers = _show("TriggeredBy", _name()).split()
+def _timers(service: str | None) -> list[str]:
+    triggers = _show("TriggeredBy", service).split()
     return [unit for unit in triggers if unit.endswith(".timer")]
 
 

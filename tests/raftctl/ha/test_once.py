@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from raftd.ha.base.exit_codes import ExitCode
-from raftd.ha.jobs import drop_in
+from raftd.ha.jobs import drop_in, own_service
 from tests.raftctl.conftest import Raftctl
 from tests.raftctl.ha.job_store import CLAIM, HOUR_MS, NO_QUORUM, UNKNOWN, Store, clock, store
 from tests.raftd.client.answers import event
@@ -321,6 +321,7 @@ def test_install_writes_the_drop_in_and_uninstall_removes_it(
     """The suffix .service may be left out, as for systemctl."""
     monkeypatch.setattr(drop_in, "_PATH", f"{tmp_path}/{{}}.d/once.conf")
     monkeypatch.setattr(drop_in, "run", lambda *_, **__: "loaded")
+    monkeypatch.setattr(own_service, "run", lambda *_, **__: "")
     file = tmp_path / "backup.service.d" / "once.conf"
     assert raftctl("once", "--install", word, "--every", "20h").code == 0
     assert "raftctl once backup --every 20h ||" in file.read_text()

@@ -6,7 +6,7 @@ import pytest
 
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.programs import ProgramFailed
-from raftd.ha.jobs import drop_in
+from raftd.ha.jobs import drop_in, own_service
 from tests.raftctl.ha.job_store import CLAIM, clock, store
 
 __all__ = ["clock", "store"]
@@ -42,6 +42,7 @@ class Systemd:
 def systemd(store, monkeypatch, tmp_path):
     systemd = Systemd(tmp_path / "backup.service.d" / "once.conf")
     monkeypatch.setattr(drop_in, "run", systemd.run)
+    monkeypatch.setattr(own_service, "run", systemd.run)
     return systemd
 
 

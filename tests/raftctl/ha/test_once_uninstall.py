@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftd.ha.jobs import claims, drop_in
+from raftd.ha.jobs import claims, drop_in, own_service
 from tests.raftctl.clock import Clock
 from tests.raftctl.ha.job_store import CLAIM, HOUR_MS, NO_QUORUM, OTHER_RUN, Store
 
@@ -15,6 +15,7 @@ def store(raftctl, fake_node, monkeypatch, tmp_path):
     monkeypatch.setattr(claims, "time", store.clock)
     monkeypatch.setattr(drop_in, "_PATH", f"{tmp_path}/{{}}.d/once.conf")
     monkeypatch.setattr(drop_in, "run", lambda *_, **__: "loaded")
+    monkeypatch.setattr(own_service, "run", lambda *_, **__: "")
     monkeypatch.setenv("INVOCATION_ID", "abc")
     monkeypatch.setenv("SERVICE_RESULT", "success")
     assert raftctl(*CLAIM, "--install", "dump").code == 0
@@ -85,7 +86,7 @@ def test_uninstall_warns_if_a_timer_still_starts_the_service(
     raftctl, store, monkeypatch, state, file_state, warns
 ):
     answers = {"TriggeredBy": "dump.path a.timer", "SubState": state, "UnitFileState": file_state}
-    monkeypatch.setattr(drop_in, "run", lambda *words, **_: answers[words[3]] if words[3:] else "")
+    monkeypatch.setattr(own_service, "run", lambda *words, **_: answers[words[3]])
     done = raftctl(*UNINSTALL)
     assert done.code == 0
     assert ("`systemctl disable --now a.timer`" in done.err) == warns
