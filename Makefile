@@ -18,8 +18,8 @@ PIP_COMPILE = $(BIN)/pip-compile --quiet $(UPGRADE) --generate-hashes --allow-un
 
 .PHONY: help demo check fix test test-short clean \
 	test-long test-all test-mutations test-explore test-stalls test-upgrade test-clients test-model \
-	test-power simulate test-system test-system-all test-chaos test-damage test-fence test-disks \
-	test-shared-disk test-arm64 bench bench-growth bench-stress bench-failover bench-pacemaker \
+	test-power simulate test-system test-system-all test-chaos test-soak test-damage test-fence \
+	test-disks test-shared-disk test-arm64 bench bench-growth bench-stress bench-failover bench-pacemaker \
 	docs picture deb release release-check lock
 .DELETE_ON_ERROR:
 
@@ -51,6 +51,8 @@ Tests on booted hosts (as root):
   test-system-all  Also run the slow package tests.
   test-chaos       Run services under random faults, or under routine commands.
                    SEED= MINUTES= SUITE=trixie MIXED=1 ROUTINE=1 COMMANDS=300
+  test-soak        Check that resource use levels off under faults.
+                   MINUTES=120 SEED= SUITE=trixie
   test-damage      Check the status after random damage to files and units.
                    SEED= COUNT=40 SUITE=trixie ONLY=REGEX
   test-fence       Test fencing with watchdogs in QEMU. FENCE_MINUTES=
@@ -222,6 +224,10 @@ test-system: deb $(VENV)/dev.stamp
 test-chaos: deb $(VENV)/dev.stamp
 	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.chaos $(if $(MIXED),--mixed) \
 		$(if $(ROUTINE),--routine) $(call option,COMMANDS,commands) \
+		$(call option,SEED,seed) $(call option,MINUTES,minutes) $(call option,SUITE,suite)
+
+test-soak: deb $(VENV)/dev.stamp
+	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.soak \
 		$(call option,SEED,seed) $(call option,MINUTES,minutes) $(call option,SUITE,suite)
 
 test-damage: deb $(VENV)/dev.stamp
