@@ -12,6 +12,7 @@
     frozen-agent   the holder's agent freezes as its host is isolated, also under load
     blackouts      how often a network blackout of the holder interrupts its address
     pauses         the same for pauses of the holder's daemons, and of the whole host
+    recovery       how long clients wait after a short fault, in a third as many runs
     idle           the CPU use of the idle hosts, compared with the previous release
     load           CPU and disk load with network blackouts
 
@@ -35,6 +36,7 @@ from pathlib import Path
 from tests.compatibility.upgrade import history
 from tests.hosts.package import debian, earlier, faults
 from tests.hosts.package import failover_nginx as nginx
+from tests.hosts.package import failover_recovery as recovery
 from tests.hosts.package import failover_scenarios as scenarios
 from tests.hosts.package.failover_lab import KEEPALIVED, RAFTD, SHORT_TTL, Lab
 from tests.hosts.package.long_run import say
@@ -149,6 +151,23 @@ class Bench:
 
     def pauses(self):
         self._losses(PAUSES, (1.8, 2.4))
+
+    def recovery(self):
+        with self._lab(self._raftd, KEEPALIVED, recovery.SERVICE, start=False) as lab:
+            recovery.elect_service(lab)
+            lab.start(self._raftd, KEEPALIVED)
+            for title, fault in recovery.FAULTS.items():
+                runs = []
+                for number in range(max(1, self._options.rounds // 3)):
+                    node = scenarios.prepare(lab, self._chance, leads=number % 3 == 2)
+                    since = time.monotonic()
+                    runs.append(recovery.measure(lab, node, fault))
+                    self._progress(title, lab.reports(since))
+                for contender in lab.contenders:
+                    waits = [run[contender] for run in runs]
+                    total = _median_and_range([wait.total_s for wait in waits])
+                    after = _median_and_range([wait.after_fault_s for wait in waits])
+                    self._cell(title, contender, f"{after} after the fault; {total} in total")
 
     def idle(self):
         if reason := history.why_missing(history.PREVIOUS):
@@ -336,8 +355,8 @@ def main():
             for row in options.rows:
                 if row != "load" or options.minutes > 0:
                     bench.run(row)
-    names = [each.name for each in (RAFTD, SHORT_TTL, KEEPALIVED)]
-    print(f"\n| Fault | {' | '.join(names)} |\n|---|---|---|---|")
+    names = [each.name for each in (RAFTD, SHORT_TTL, recovery.SERVICE, KEEPALIVED)]
+    print(f"\n| Fault | {' | '.join(names)} |\n|---|---|---|---|---|")
     for title, cells in bench.table.items():
         print(f"| {title} | {' | '.join(cells.get(each, '') for each in names)} |")
     return "\n".join(f"FAILED: {each}" for each in bench.failures) or 0

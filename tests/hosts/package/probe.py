@@ -111,11 +111,15 @@ class Probe:
                 raise Failed(f"no host takes {address} over from {node}")
             time.sleep(PAUSE_S)
 
+    def gaps(self, address, since):
+        """Return the start and the end of each gap in the responses that ended after `since`."""
+        return [(start, end) for start, end in self._gaps[address] if end > since]
+
     def report(self, addresses, since):
         """Summarize the time from `since` until now. A gap counts only after it has ended."""
         if self._monitor.poll() is not None:
             raise Failed("`ip monitor` has exited, so the holders are unknown")
-        gaps = [end - start for each in addresses for start, end in self._gaps[each] if end > since]
+        gaps = [end - start for each in addresses for start, end in self.gaps(each, since)]
         moves, removals, overlaps = 0, 0, []
         for address in addresses:
             turns = [*self.turns[address], Turn(time.monotonic(), self.holders(address))]
