@@ -128,7 +128,7 @@ class _Migration:
         log.warning(
             "raftd 0.1.0 skipped commands that another 0.1.0 release wrote, up to entry %d, so"
             " their changes are not in the store. %s has a copy of that log; %s"
-            " (see operations/upgrade.md)",
+            " (see operations/upgrade-from-old-releases.md)",
             skipped.last,
             archive,
             how,
