@@ -68,6 +68,7 @@ def boot(suite: str, shared: Path, stack: ExitStack) -> SoakLab:
     shapes.install(tree, workload.SETS)
     hosts = stack.enter_context(Hosts.boot(tree, shared, shared))
     lab = SoakLab(hosts, workload.SETS)
+    lab.tolerated.add("leader-degraded")  # It lasts for minutes after repeated faults of a leader.
     hosts.add_client()
     lab.clients.create()
     hosts.form_cluster("--tokens")
