@@ -18,7 +18,8 @@
 
 It prints each result when it is known, and a table at the end. docs/reference/performance.md
 describes the method. The exit status is 1 if a row could not be measured, if two hosts had one of
-raftd's addresses, or if a fault that must move nothing has interrupted an address or service.
+raftd's addresses although no holder was paused, or if a fault that must move nothing has
+interrupted an address or service.
 """
 
 import argparse
@@ -159,10 +160,12 @@ class Bench:
             for title, fault in recovery.FAULTS.items():
                 runs = []
                 for number in range(max(1, self._options.rounds // 3)):
+                    recovery.end_backoffs(lab)
                     node = scenarios.prepare(lab, self._chance, leads=number % 3 == 2)
                     since = time.monotonic()
                     runs.append(recovery.measure(lab, node, fault))
-                    self._progress(title, lab.reports(since))
+                    may_overlap = title == recovery.PAUSED_HOLDER
+                    self._progress(title, lab.reports(since), may_overlap=may_overlap)
                 for contender in lab.contenders:
                     waits = [run[contender] for run in runs]
                     total = _median_and_range([wait.total_s for wait in waits])
@@ -276,14 +279,15 @@ class Bench:
             if contender.is_raftd and any(each.is_disturbed for each in reports):
                 self._fail(f"{title}: an address was interrupted")
 
-    def _progress(self, title, reports):
+    def _progress(self, title, reports, *, may_overlap=False):
         parts = [
             f"{contender.name}: {each.gap_s:.2f} s"
             + (f", on two hosts for {each.double_s:.2f} s" if each.doubles else "")
             for contender, each in reports.items()
         ]
         say(f"  {title}: {'; '.join(parts)}; load {os.getloadavg()[0]:.1f}")
-        if any(each.doubles for contender, each in reports.items() if contender.is_raftd):
+        overlaps = any(each.doubles for contender, each in reports.items() if contender.is_raftd)
+        if overlaps and not may_overlap:
             self._fail(f"{title}: two hosts had the address")
 
     def _cell(self, title, contender, text):

@@ -12,6 +12,8 @@ SERVICE = Contender("raftd, a service", ("192.0.2.30",), service="sleeper.servic
 OBSERVED_S = 12
 """How long the addresses are at least observed after a fault. keepalived repeats its gratuitous
 ARP after 5 s, and raftd's grace period can delay a failover for 11 s."""
+PAUSED_HOLDER = "holder paused for 3 s"
+"""A paused host cannot remove its address, so two hosts have the address until it resumes."""
 
 
 class Wait(NamedTuple):
@@ -28,6 +30,12 @@ def elect_service(lab):
         host.run("systemctl", "daemon-reload")
         host.sh(f"raftctl units add {SERVICE.service} --address {SERVICE.addresses[0]}/24")
     lab.contenders.append(SERVICE)
+
+
+def end_backoffs(lab):
+    """Nodes that keep losing leadership campaign late, until leadership is transferred to them."""
+    for node in lab.hosts:
+        lab.lead(node)
 
 
 def _unplug(lab, nodes, seconds, *, pause=False):
@@ -52,7 +60,7 @@ FAULTS = {
     "switch off for 10 s": lambda lab, _: _unplug(lab, lab.hosts, 10),
     "switch off for 30 s": lambda lab, _: _unplug(lab, lab.hosts, 30),
     "holder unplugged for 3 s": lambda lab, holder: _unplug(lab, [holder], 3),
-    "holder paused for 3 s": lambda lab, holder: _unplug(lab, [holder], 3, pause=True),
+    PAUSED_HOLDER: lambda lab, holder: _unplug(lab, [holder], 3, pause=True),
     "all hosts paused for 5 s": lambda lab, _: _unplug(lab, lab.hosts, 5, pause=True),
     "daemon killed on the holder": _kill_daemons,
 }

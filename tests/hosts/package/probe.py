@@ -20,6 +20,9 @@ from tests.hosts.package.machine import DEADLINE_S, Failed
 
 ADDRESS = "192.0.2.10"
 PAUSE_S = 0.02
+_LATE_PINGS = 25
+"""A response that comes this many pings late ends a gap, even if no ping was lost. The client's
+kernel queues the pings while its ARP requests are unanswered."""
 _ECHO = struct.Struct("!BBHI")
 """An ICMP echo message: type, code, checksum, and a counter as its identifier and sequence."""
 _REQUEST, _REPLY = 8, 0
@@ -146,16 +149,17 @@ class Probe:
                         icmp.sendto(_ECHO.pack(_REQUEST, 0, checksum, counter), (address, 0))
                 end = time.monotonic() + PAUSE_S
                 while select.select([icmp], [], [], max(0, end - time.monotonic()))[0]:
-                    self._receive(*icmp.recvfrom(100))
+                    self._receive(counter, *icmp.recvfrom(100))
                 if self._is_over.is_set():
                     return
 
-    def _receive(self, packet, sender):
+    def _receive(self, sent_counter, packet, sender):
         address, now = sender[0], time.monotonic()
         kind, _, _, counter = _ECHO.unpack_from(packet, (packet[0] & 0xF) * 4)
         if kind == _REPLY and address in self._responses:
             last_counter, last_time = self._responses[address]
-            if last_counter and counter > last_counter + 1:
+            is_late = sent_counter > counter + _LATE_PINGS and now > last_time + PAUSE_S
+            if last_counter and (counter > last_counter + 1 or is_late):
                 self._gaps[address].append((last_time, now))
             self._responses[address] = max(counter, last_counter), now
 
