@@ -99,15 +99,17 @@ class AsyncLock(AsyncSession):
         With 0 seconds, wait only until the daemon knows whether the lock is free. Raises
         SessionLost."""
         began = time.monotonic()
+        await self.check()
         while not self._token:
-            await self.check()
             waited = time.monotonic() - began
             min_wait = self._pool.timeout if self.waiting is None else 0.0
             left = POLL_S if seconds is None else max(seconds, min_wait) - waited
             if left <= 0:
                 return False
-            await self._receive(min(left, POLL_S, max(0.0, self.remaining - self._reserve)))
-        await self.check()
+            usable_s = max(0.0, self.remaining - self._reserve)
+            if not self._token:  # `remaining` also reads replies, and may have read the grant
+                await self._receive(min(left, POLL_S, usable_s))
+            await self.check()
         return True
 
     def _handle_reply(self, reply: Reply) -> None:

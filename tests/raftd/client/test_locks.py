@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from raftd.client import Client, Compare, NoQuorum, Refused, SessionLost, TimedOut
+from raftd.client.locks import AsyncLock
 from tests.raftd.client.answers import base64
 from tests.raftd.client.leasing import Clock, held
 from tests.support.fake_daemon import Error, FakeDaemon, Stream
@@ -44,6 +45,28 @@ def test_a_program_does_not_wait_for_longer_than_it_wants(
     with pytest.raises(TimedOut, match=f'no lock "backup" from .* within {wait:g} s'):
         client.lock("backup", wait=wait)
     assert len(daemon.asked("Revoke")) == 1, "the next one need not wait for it"
+
+
+@pytest.mark.parametrize("earlier_replies", range(4))
+def test_the_wait_ends_with_the_reply_that_grants_the_lock(
+    client: Client, daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch, earlier_replies: int
+) -> None:
+    """The reply may arrive between two waits, and is then read by `check` or `remaining`."""
+    receive = AsyncLock._receive
+
+    async def read_one_reply(lock: AsyncLock) -> None:
+        if not lock.token:
+            await receive(lock, 60)
+
+    async def wait_for_reply(lock: AsyncLock, seconds: float) -> None:
+        assert not lock.token, "it waits although it has the lock"
+        await receive(lock, seconds)
+
+    monkeypatch.setattr(AsyncLock, "check", read_one_reply)
+    monkeypatch.setattr(AsyncLock, "_receive", wait_for_reply)
+    daemon.answers["Session"] = Stream([held(1015), *[waiting(1)] * earlier_replies, has_token(9)])
+    with client.lock("backup") as lock:
+        assert lock.token == 9
 
 
 def test_a_program_that_does_not_wait_gets_a_free_lock(client: Client, daemon: FakeDaemon) -> None:
