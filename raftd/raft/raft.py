@@ -125,6 +125,7 @@ class Raft:
         its response or with this call."""
         self._now = now
         append_entries.unanswered(self.state, peer, request_id)
+        request_vote.unanswered(self.state, now, peer)
 
     def timed_out(self, now: float) -> None:
         """Report that the deadline of the last update has passed. Calls before it do no harm."""

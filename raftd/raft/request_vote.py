@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import math
+from collections.abc import Iterable
+
 from raftd.raft import append_entries, quorum
 from raftd.raft.messages import RequestVoteRequest, RequestVoteResponse
 from raftd.raft.roles import become_follower
@@ -14,9 +17,29 @@ def start_pre_election(state: State, now: float) -> None:
     state.leader = None
     state.reset_election_deadline(now)
     state.votes = {state.name: True}
+    state.missed_voters = set()
+    state.repeat_deadline = math.inf
     state.detail("asks for pre-votes for term %d", state.current_term + 1)
-    _ask(state, state.current_term + 1, pre_vote=True, transfer=False)
+    _ask(state, state.peers, state.current_term + 1, pre_vote=True, transfer=False)
     _count(state, now)
+
+
+def unanswered(state: State, now: float, peer: str) -> None:
+    """Plan to repeat a pre-vote request that has failed (paper 5.1: "servers retry RPCs").
+
+    Otherwise, a network outage would last up to an election timeout longer. A reluctant server
+    does not repeat its requests, so that the willing voters stay ahead of it."""
+    if state.role is not Role.PRE_CANDIDATE or state.is_reluctant or now < state.abstains_until:
+        return
+    state.missed_voters.add(peer)
+    state.repeat_deadline = min(state.repeat_deadline, now + state.settings.heartbeat_interval)
+
+
+def repeat_pre_votes(state: State) -> None:
+    missed = [peer for peer in state.peers if peer in state.missed_voters - state.votes.keys()]
+    state.missed_voters = set()
+    state.repeat_deadline = math.inf
+    _ask(state, missed, state.current_term + 1, pre_vote=True, transfer=False)
 
 
 def start_election(state: State, now: float, *, transfer: bool = False) -> None:
@@ -29,7 +52,7 @@ def start_election(state: State, now: float, *, transfer: bool = False) -> None:
     state.reset_election_deadline(now)
     state.votes = {}
     state.note(f"became candidate in term {state.current_term}", "info")
-    _ask(state, state.current_term, pre_vote=False, transfer=transfer)
+    _ask(state, state.peers, state.current_term, pre_vote=False, transfer=transfer)
 
 
 def own_vote_saved(state: State, now: float) -> None:
@@ -95,8 +118,8 @@ def handle_response(state: State, now: float, sender: str, response: RequestVote
     _count(state, now)
 
 
-def _ask(state: State, term: int, *, pre_vote: bool, transfer: bool) -> None:
-    for peer in state.peers:
+def _ask(state: State, peers: Iterable[str], term: int, *, pre_vote: bool, transfer: bool) -> None:
+    for peer in peers:
         if not state.configuration.is_voter(peer):
             continue
         request = RequestVoteRequest(

@@ -166,6 +166,9 @@ class State:
         self.votes: dict[str, bool] = {}
         self.yielded_term = -1
         """The last term in which this server has let another one go first."""
+        self.missed_voters: set[str] = set()
+        """The voters whose pre-vote request has failed, and is repeated at `repeat_deadline`."""
+        self.repeat_deadline = math.inf
         # leaders
         self.ranks: dict[str, int] = {}
         """Preferences for a successor: rank 0 is never chosen, and the default is 1."""

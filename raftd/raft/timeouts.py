@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from raftd.raft import append_entries, request_vote
 from raftd.raft.roles import become_follower
-from raftd.raft.state import LEADER, State
+from raftd.raft.state import LEADER, Role, State
 
 
 def next_deadline(state: State) -> float:
+    if state.role is Role.PRE_CANDIDATE:
+        return min(state.election_deadline, state.repeat_deadline)
     if state.role is not LEADER:
         return state.election_deadline
     deadline = min(state.heartbeat_deadline, state.quorum_deadline, state.pacing.deadline)
@@ -24,6 +26,8 @@ def timed_out(state: State, now: float) -> None:
             request_vote.start_pre_election(state, now)
         else:
             state.reset_election_deadline(now)
+    elif state.role is Role.PRE_CANDIDATE and now >= state.repeat_deadline:
+        request_vote.repeat_pre_votes(state)
 
 
 def _tick_leader(state: State, now: float) -> None:

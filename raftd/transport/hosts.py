@@ -12,6 +12,7 @@ import math
 import os
 import socket
 from collections.abc import Sequence
+from contextlib import suppress
 
 import trio
 
@@ -25,6 +26,9 @@ CONNECT_TIMEOUT = 5.0
 """Seconds to connect to one IP address."""
 ATTEMPT_DELAY = 0.25
 """Seconds until the next address is tried as well (RFC 8305, section 5)."""
+REPEAT_INTERVAL = 0.25
+"""Seconds between the additional attempts to connect to an address that does not respond. TCP
+repeats a lost SYN only after one or more seconds, which would prolong each network outage."""
 LOOKUP_INTERVAL = 1.0
 """The minimum time between two lookups of a name, in seconds."""
 TIMED_OUT = "connection timed out"
@@ -102,21 +106,37 @@ async def connect(address: Address, ips: Sequence[str]) -> socket.socket:
     connected: list[socket.socket] = []
     reasons = dict.fromkeys(sorted(ips), TIMED_OUT)
 
+    async def open_socket(ip: str, timeout: float) -> None:
+        with trio.move_on_after(timeout), trio.socket.socket(family_of(ip)) as sock:
+            await sock.connect((ip, address.port))
+            connected.append(socket.socket(fileno=sock.detach()))
+            nursery.cancel_scope.cancel()
+
     async def attempt(ip: str, failed: trio.Event) -> None:
         try:
-            with trio.move_on_after(CONNECT_TIMEOUT), trio.socket.socket(family_of(ip)) as sock:
-                await sock.connect((ip, address.port))
-                connected.append(socket.socket(fileno=sock.detach()))
-                nursery.cancel_scope.cancel()
+            await open_socket(ip, CONNECT_TIMEOUT)
         except OSError as error:
             reasons[ip] = reason_of(error)
         failed.set()
+
+    async def repeat(ip: str, failed: trio.Event) -> None:
+        """Make short attempts beside the first one, which stays open in case the link is slow."""
+        due = trio.current_time() + REPEAT_INTERVAL
+        while True:
+            with trio.move_on_at(due):
+                await failed.wait()
+            if failed.is_set():
+                return
+            due = trio.current_time() + REPEAT_INTERVAL
+            with suppress(OSError):  # the first attempt reports the reason
+                await open_socket(ip, REPEAT_INTERVAL)
 
     try:
         async with trio.open_nursery() as nursery:
             for ip in ips:
                 failed = trio.Event()
                 nursery.start_soon(attempt, ip, failed)
+                nursery.start_soon(repeat, ip, failed)
                 with trio.move_on_after(ATTEMPT_DELAY):
                     await failed.wait()
         if connected:

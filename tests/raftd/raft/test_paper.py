@@ -283,7 +283,6 @@ def test_election_timeouts_are_random() -> None:
     for _ in range(50):
         start = network.now
         network.tick("n1")
-        network.lose_all()
         waits.append(network.now - start)
     assert len({round(wait, 6) for wait in waits}) > 40
     low, high = network.settings.election_timeout

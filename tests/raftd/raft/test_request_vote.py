@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from itertools import permutations
+from random import Random
 
 import pytest
 
@@ -137,6 +138,44 @@ def test_a_partitioned_server_disturbs_nobody_when_it_returns() -> None:
     assert network.leaders == ["n1"]
     assert network["n1"].state.current_term == 1
     assert network["n3"].commands == [b"x"]
+
+
+@pytest.mark.parametrize("members", [THREE, FIVE], ids=len)
+@pytest.mark.parametrize("seed", range(30))
+def test_there_is_a_leader_one_heartbeat_interval_after_a_network_outage(members, seed) -> None:
+    network = Network(members, seed=seed)
+    network.elect("n1")
+    term = network["n1"].state.current_term
+    network.partition(*([name] for name in members))
+    network.run(Random(seed).uniform(4, 10))
+    assert not network.leaders
+    network.heal()
+    network.run(1.1 * network.settings.heartbeat_interval)
+    (leader,) = network.leaders
+    assert network[leader].state.current_term == term + 1
+
+
+def test_a_pre_vote_request_is_repeated_only_if_it_has_failed() -> None:
+    network = Network(FIVE)
+    network.tick("n1")
+    network.deliver_all(only=lambda packet: packet.to in {"n1", "n2"})
+    network.lose_all(only=lambda packet: packet.to in {"n3", "n4"})
+    deadline = network["n1"].state.election_deadline
+    network.tick("n1")
+    assert sorted(packet.to for packet in network.wire) == ["n3", "n4", "n5"]
+    assert network["n1"].state.election_deadline == deadline == network["n1"].deadline
+
+
+@pytest.mark.parametrize("reason", ["reluctant", "abstains"])
+def test_a_server_that_should_not_lead_does_not_repeat_its_pre_vote_requests(reason) -> None:
+    network = Network(THREE)
+    network.tick("n1")
+    if reason == "reluctant":
+        network["n1"].running.set_reluctant(network.now, True)
+    else:
+        network["n1"].running.abstain(network.now + 60)
+    network.lose_all()
+    assert network["n1"].deadline == network["n1"].state.election_deadline
 
 
 def test_a_granted_pre_vote_does_not_count_as_a_vote() -> None:
