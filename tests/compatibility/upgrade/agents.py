@@ -73,7 +73,7 @@ class Agents(ExitStack):
         return (self._place / "changes").read_text().splitlines()
 
     def start(self, release, node):
-        """An agent that runs there is killed first, as docs/operations/upgrade.md says."""
+        """An agent that runs there is killed first."""
         if (earlier := self._processes.get(node.name)) is not None:
             assert earlier.poll() is None, f"the agent on {node.name} has ended"
             earlier.kill()

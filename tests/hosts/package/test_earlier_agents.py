@@ -27,7 +27,7 @@ FENCED_SET = f"[Unit]\nBindsTo={ADDRESS}\nAfter={ADDRESS}\nRequiresMountsFor=/sr
 
 
 def upgrade(host, node):
-    """As docs/operations/upgrade.md says."""
+    """Upgrade the node, and replace the agent by killing it."""
     host.sh(f"dpkg -i /shared/raftd.deb; systemctl restart raftd@{node}")
     host.sh(f"systemctl kill --signal=KILL {ELECT}")
 
