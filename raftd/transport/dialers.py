@@ -127,7 +127,12 @@ class TlsDialer(Dialer):
             except OSError as error:
                 raise NotConnected(reason_of(error)) from None
             self.trouble, self.is_rejected = None, False
-            await self.link.run()
+            try:
+                await self.link.run()
+            finally:
+                # After an outage, old heartbeats would make the peer follow a former leader.
+                if self._attempt.cancel_called:
+                    streams.discard_unsent(sock)
 
 
 async def open_tls(host: ResolvedHost, tls: Tls, name: str) -> tuple[ssl.SSLSocket, TlsSession]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import socket
 import ssl
+import struct
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TypeVar
@@ -38,6 +39,12 @@ def wrap_tls(sock: socket.socket, context: ssl.SSLContext) -> ssl.SSLSocket:
     sock.getpeername()  # fails after a reset, where `wrap_socket` would leave its socket open
     is_server = context.protocol == ssl.PROTOCOL_TLS_SERVER
     return context.wrap_socket(sock, server_side=is_server, do_handshake_on_connect=False)
+
+
+def discard_unsent(sock: socket.socket) -> None:
+    """Make `close` reset the connection. The kernel would otherwise keep sending its data."""
+    with suppress(OSError):
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
 
 async def handshake(sock: ssl.SSLSocket) -> None:

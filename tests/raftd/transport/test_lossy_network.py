@@ -9,7 +9,7 @@ from itertools import count
 import pytest
 import trio
 
-from raftd.transport import peer
+from raftd.transport import peer, streams
 from raftd.transport.transport import Unreachable
 from tests.raftd.transport.wire import caller, eventually, port_of, proxy, transport, until
 
@@ -174,6 +174,27 @@ async def test_a_connection_whose_packets_vanish_is_replaced(
             await client.call("a", b"x", 0.05)
         assert await eventually(lambda: client.call("a", b"y", 5)) == b"y"
         assert between.accepted > before
+
+
+async def test_only_a_dead_connection_discards_its_unsent_data(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    discarded = []
+    monkeypatch.setattr(peer, "DEAD_TIMEOUT", 0.03)
+    monkeypatch.setattr(peer, "DIAL_TIMEOUTS", (60, 60))
+    monkeypatch.setattr(streams, "discard_unsent", discarded.append)
+    async with (
+        transport(echo) as server,
+        proxy(port_of(server)) as between,
+        caller() as client,
+    ):
+        client.set_peer("a", between.address)
+        await eventually(lambda: client.call("a", b"x", 5))
+        between.frozen = lambda number: number == 1
+        with pytest.raises(Unreachable, match="did not respond"):
+            await client.call("a", b"x", 0.05)
+        await eventually(lambda: client.call("a", b"y", 5))
+    assert len(discarded) == between.address.startswith("tls"), "nng closes the others itself"
 
 
 async def test_a_single_slow_answer_does_not_cost_the_connection() -> None:
