@@ -274,7 +274,9 @@ class Leadership:
             return DrainResponse()
         reports = await self._ask_voters(min(ASK_TIMEOUT, timeout / 2)) if drained else {}
         has_successor = any(report.rank for report in reports.values())
-        if drained and not request.force and not has_successor:
+        # Repeated network outages can make all voters back off. They still win elections.
+        has_later_successor = any(report.only_backs_off for report in reports.values())
+        if drained and not request.force and not (has_successor or has_later_successor):
             raise Refused(
                 f"no other voter can become the leader now, so {name} would have to be the leader"
                 " even while drained"

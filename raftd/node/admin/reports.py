@@ -120,6 +120,12 @@ class NodeReport(msgspec.Struct, frozen=True):
         is_unhealthy = self.problem is not None or self.data_lost
         return 0 if self.drained or self.failures or is_unhealthy else self.priority
 
+    @property
+    def only_backs_off(self) -> bool:
+        """Whether the node is healthy and not drained, but avoids leadership for a while."""
+        is_unhealthy = self.problem is not None or self.data_lost
+        return self.failures > 0 and not self.drained and not is_unhealthy
+
     def missing(self, match_index: int) -> int:
         """Return how many entries a member lacks if its log ends at `match_index`."""
         return max(0, self.last_index - max(match_index, self.began_at - 1))

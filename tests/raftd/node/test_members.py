@@ -385,6 +385,19 @@ async def test_the_last_voter_that_can_lead_is_not_drained(
         assert leader.role is Role.LEADER
 
 
+async def test_voters_that_back_off_do_not_prevent_a_drain(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
+    async with running(tmp_path) as cluster:
+        leader = await cluster.leader()
+        follower, _ = await cluster.followers()
+        for host in cluster.hosts.values():
+            host.node.core.health.backoff.begin("it lost leadership 3 times")
+        await follower.node.drain(None, drained=True, force=False, timeout=5)
+        await leader.node.drain(None, drained=True, force=False, timeout=5)
+        await until(lambda: [host.node.core.health.rank for host in cluster.leaders()] == [1])
+
+
 async def test_a_higher_priority_takes_over(autojump_clock: MockClock, tmp_path: Path) -> None:
     """The node must have been running for a while first. A node of priority 0 never leads here."""
     async with running(tmp_path, priorities={"n1": 0, "n2": 1, "n3": 5}) as cluster:
