@@ -88,7 +88,20 @@ def _no_writes_ms(records: Records, elected: MemberEvent, previous: str, last: i
             saw_end.add(event.node)
     has_start = len(measured) > 1 or not saw_start.isdisjoint(measured)
     has_end = not saw_end.isdisjoint(measured)
-    return min(measured.values()) if has_start and has_end else None
+    if not (has_start and has_end):
+        return None
+    shortest_ms = min(measured.values())
+    if _is_implausible(shortest_ms, records.ending(previous, last)):
+        return None
+    return shortest_ms
+
+
+def _is_implausible(no_writes_ms: int, end: MemberEvent | None) -> bool:
+    """Return whether the time is far shorter than the old leader has run without a quorum. A
+    follower has then measured from a heartbeat that the network had delayed."""
+    if end is None or end.reason != "no-quorum":
+        return False
+    return no_writes_ms < (end.duration_ms - end.paused_ms) / 2
 
 
 def _without_successor(records: Records, leader: str, term: int) -> MemberEvent | None:

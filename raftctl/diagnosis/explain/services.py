@@ -118,13 +118,15 @@ def _diagnose(
     holder = hosts[0].node if hosts else None
     unknown = None
     if move.node and move.node != holder:
-        unknown = f"why {move.node} later lost the lock: its agent recorded no reason"
+        unknown = f"why {move.node} later lost the lock: its agent stored no reason in the cluster"
         if moves.has_expired(changes, move.node, move.revision):
             unknown = _WHY_SILENT.format(move.node)
         suspects.add(move.node)
         evidence += _of_node(recorded, move.node, move.time_ms, 1 << 62)
     elif move.previous and move.lacks_a_stop and not was_reset:
-        unknown = f"when and why it stopped on {move.previous}: its agent recorded no reason"
+        unknown = (
+            f"when and why it stopped on {move.previous}: its agent stored no reason in the cluster"
+        )
         if cause == moves.SILENT:
             unknown = _WHY_SILENT.format(move.previous)
         suspects.add(move.previous)
@@ -144,7 +146,7 @@ def _diagnose_outage(
     if outage.code == SILENT:
         unknown = _WHY_SILENT.format(node)
     elif outage.code is None and node not in suspects:
-        unknown = f"why it last stopped on {node}: its agent recorded no reason"
+        unknown = f"why it last stopped on {node}: its agent stored no reason in the cluster"
     first_ms = max(move.time_ms, outage.start_ms - _NEAR_MS)
     evidence += _of_node(recorded, node, first_ms, outage.latest_ms + _NEAR_MS)
     if outage.end_ms is not None:

@@ -46,6 +46,9 @@ class Recorder:
         self._is_lost = self._loss_is_recorded = False
         self._worked_at: float | None = None
         """When the current outage began. None once a leader has committed or has reappeared."""
+        self._found_at = -math.inf
+        self._worked_before_found: float | None = None
+        """When the leader last reappeared, and the value of `_worked_at` until then."""
         # this node
         self._progress: Mapping[str, Progress] = {}
         self._transfer: Transfer | None = None
@@ -115,6 +118,8 @@ class Recorder:
         if is_same and self._is_lost:
             if self._loss_is_recorded:
                 self._add("leader-found", leader=self._leader, duration_ms=self._outage_ms())
+            self._found_at = trio.current_time()
+            self._worked_before_found = self._worked_at
             self._is_lost, self._worked_at = False, None
         if is_same:
             return
@@ -140,7 +145,7 @@ class Recorder:
         state = self._state
         now = trio.current_time()
         # If there is a new leader, `last_leader_contact` already refers to the new one.
-        contact = state.last_leader_contact if state.leader is None else -math.inf
+        contact = self._last_contact() if state.leader is None else -math.inf
         has_contact = contact > -math.inf
         if self._worked_at is None and has_contact:
             self._worked_at = contact
@@ -164,6 +169,15 @@ class Recorder:
             duration_ms=_ms_since(contact) if has_contact else 0,
             paused_ms=self._pauses.longest_ms(contact if has_contact else now),
         )
+
+    def _last_contact(self) -> float:
+        """Return when the leader was last seen to work. A single burst of heartbeats does not
+        count, because TCP delivers old ones after a network outage."""
+        contact = self._state.last_leader_contact
+        was_burst = contact - self._found_at < self._state.settings.heartbeat_interval
+        if was_burst and self._worked_before_found is not None:
+            return self._worked_before_found
+        return contact
 
     def _stepped_down(self) -> None:
         state, now = self._state, trio.current_time()
@@ -224,6 +238,7 @@ class Recorder:
             self._add("leader", leader=leader, previous=self._leader, previous_term=self._term)
         self._leader, self._term = leader, state.current_term
         self._is_lost, self.awaits_commit = False, True
+        self._worked_before_found = None
         self._progress, self._reason = state.progress, ("", "")
 
     def _why_ineligible(self) -> tuple[str, str] | None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import msgspec
 import pytest
 import trio
@@ -12,6 +14,7 @@ from raftd.node.admin import speeds
 from raftd.node.events.event import MAX_EVENTS, RecordedEvent
 from raftd.node.events.file import FILE_BYTES, SLOT_BYTES, EventFile
 from raftd.node.events.recorder import MAX_REPEATS
+from raftd.raft.messages import AppendEntriesRequest
 from tests.raftd.node.cluster import running
 
 
@@ -65,6 +68,29 @@ async def test_a_partitioned_leader_does_not_report_its_own_absence(tmp_path, au
         cluster.network.heal()
         change = await last_change(old)
         assert (change.previous, change.no_writes_ms) == (old.name, None)
+
+
+@pytest.mark.parametrize("seed", range(20))
+async def test_delayed_heartbeats_do_not_shorten_a_write_outage(tmp_path, autojump_clock, seed):
+    outage_s = random.Random(seed).uniform(1.6, 4)
+    async with running(tmp_path) as cluster:
+        old = await cluster.leader()
+        followers = await cluster.followers()
+        await trio.sleep(1)
+        heartbeat = AppendEntriesRequest(old.node.core.state.current_term, 0, 0, 0, 0)
+        for name in cluster.names:
+            cluster.network.isolate(name, cluster.names)
+        await trio.sleep(outage_s)
+        for host in followers:
+            host.node.core.raft.receive(old.name, heartbeat)
+        await trio.sleep(0.01)
+        cluster.network.heal()
+        change = await last_change(old)
+        assert change.previous == old.name
+        if outage_s > 2:  # All followers had noticed the outage.
+            assert change.no_writes_ms >= outage_s * 1000
+        else:
+            assert change.no_writes_ms is None or change.no_writes_ms > 500
 
 
 async def test_a_pause_is_not_reported_as_a_partition(tmp_path, autojump_clock):
