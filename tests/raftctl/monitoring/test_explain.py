@@ -39,7 +39,7 @@ def test_the_move_of_a_failed_service_is_explained_with_its_cause(daemon, raftct
 def test_the_cause_is_unknown_if_the_agent_recorded_no_reason(daemon, raftctl, later):
     serve(daemon, (KEY, "a", "no JSON"), FIRST, *later)
     found = json.loads(raftctl("explain", "web", "-o", "json").text)
-    assert "recorded no reason" in found["unknown"]
+    assert "stored no reason" in found["unknown"]
     assert (found["evidence"], found["down_ms"]) == (["a does not answer"], None)
 
 
