@@ -2,9 +2,10 @@
 
     RAFTD_PACKAGE=dist/raftd_….deb python -m tests.hosts.package.pacemaker
 
-It prints the memory of all three on the host with the address, and Pacemaker's failover times.
-tests.hosts.package.failover measures the times of the other two in the same way. Containers have no
-fence device, so Pacemaker runs without fencing, which is its fastest configuration.
+It prints the memory of all three on the host with the address, and Pacemaker's idle CPU use,
+tolerance of short faults, and failover times. tests.hosts.package.failover measures the other two
+in the same way. Containers have no fence device, so Pacemaker runs without fencing, which is its
+fastest configuration.
 """
 
 import os
@@ -16,7 +17,8 @@ import time
 from pathlib import Path
 
 from tests.hosts.package import debian, faults
-from tests.hosts.package.failover import describe_overlaps, describe_times
+from tests.hosts.package import failover_scenarios as scenarios
+from tests.hosts.package.failover import IDLE_S, describe_overlaps, describe_times
 from tests.hosts.package.failover_lab import KEEPALIVED, RAFTD, Lab
 from tests.hosts.package.hosts import ADDRESSES
 from tests.hosts.package.long_run import say
@@ -24,6 +26,8 @@ from tests.hosts.package.probe import Probe
 
 ADDRESS = "192.0.2.70"
 ROUNDS = 30
+REFORM_S = 6
+"""After a short fault, Corosync would form a new membership within this time."""
 PACKAGES = ("keepalived", "pacemaker", "pacemaker-cli-utils", "corosync", "resource-agents", "kmod")
 COROSYNC = """
 totem {{
@@ -107,6 +111,22 @@ def print_failover(hosts, probe, title, fault, repair):
     say(f"{title}, Pacemaker: {describe_times(reports)}; {describe_overlaps(reports)}")
 
 
+def print_losses(lab, probe, title, fault, seconds):
+    """Print how often a short fault of the holder interrupts or moves the address."""
+    chance = random.Random(1)
+    lost = 0
+    for _ in range(ROUNDS):
+        node = settle(lab.hosts, probe)
+        time.sleep(1 + 3 * chance.random())
+        since = time.monotonic()
+        fault(lab, node, seconds)
+        time.sleep(REFORM_S)
+        settle(lab.hosts, probe)
+        report = probe.report([ADDRESS], since)
+        lost += bool(report.moves or report.removals)
+    say(f"{title} for {seconds:g} s, Pacemaker: lost in {lost} of {ROUNDS}")
+
+
 def main():
     if (reason := debian.why_not()) is not None:
         return reason
@@ -124,6 +144,10 @@ def main():
         print_memory(lab, lab.gather())
         lab.stop(RAFTD, KEEPALIVED)
         lab.on_all("systemctl disable --now raftd.target")
+        (share,) = scenarios.idle_cpu([lab], IDLE_S)
+        say(f"idle CPU of three hosts, Pacemaker: {share:.1%} of a core")
+        print_losses(lab, probe, "blackout of the holder", scenarios.blackout, 2.0)
+        print_losses(lab, probe, "pause of the whole host", scenarios.pause_of_host, 2.4)
         print_failover(hosts, probe, "partition", hosts.cut, hosts.heal)
         print_failover(hosts, probe, "power cut", hosts.power_off, hosts.power_on)
     return 0
