@@ -17,6 +17,7 @@ import signal
 import sys
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -71,9 +72,9 @@ def boot(suite: str, shared: Path, stack: ExitStack) -> SoakLab:
     lab.tolerated.add("leader-degraded")  # It lasts for minutes after repeated faults of a leader.
     hosts.add_client()
     lab.clients.create()
-    hosts.form_cluster("--tokens")
-    for host in hosts.values():
-        workload.configure(host)
+    hosts.distribute_certificates()
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(workload.start, hosts.values()))
     for host in hosts.values():
         host.run("systemctl", "enable", "--now", *(shape.agent for shape in lab.shapes))
     hosts.become_client()
@@ -133,6 +134,7 @@ def run(lab: SoakLab, options: argparse.Namespace, shared: Path) -> Usage:
         "faults": rounds * FAULTS_PER_ROUND,
         "failovers": failovers,
         "snapshots": len(usage.snapshots) - 1,
+        "log compactions": len(usage.log_starts) - 1,
         "trims": len(usage.trims) - 1,
         "runs of the job": count_lines(lab, workload.JOB_LOG),
         "backups": count_lines(lab, workload.BACKUP_LOG),

@@ -1,4 +1,4 @@
-"""`Usage` measures what raftd uses on one host, and counts its snapshots and trims."""
+"""`Usage` measures what raftd uses on one host, and counts its snapshots and compactions."""
 
 from __future__ import annotations
 
@@ -33,6 +33,8 @@ class Usage:
         self.samples: list[dict[str, int]] = []
         self.snapshots: set[int] = set()
         """The indexes of the snapshots that were seen."""
+        self.log_starts: set[int] = set()
+        """The indexes at which the log was seen to begin."""
         self.trims: set[int] = set()
         """The revisions at which the history was seen to begin."""
 
@@ -43,7 +45,9 @@ class Usage:
         with self._client() as client:
             members = {member["name"]: member for member in client.status()["members"]}
             history = client.call("KV.History", key=encode("load/"), limit=1, stale=True)
-        self.snapshots.add(members[self._host.name]["snapshot_index"])
+        own = members[self._host.name]
+        self.snapshots.add(own["snapshot_index"])
+        self.log_starts.add(own["first_index"])
         self.trims.add(history["trimmed"])
 
     def take_sample(self) -> None:

@@ -58,9 +58,13 @@ _FILES = {
 }
 
 
-def configure(host: Machine) -> None:
-    """Restart the host's node with the ports and the limits, and start its timers."""
+def start(host: Machine) -> None:
+    """Start the host's node and its timers. The host must have its certificate.
+
+    The limits must apply from the first start, or the first log segment would last for hours."""
     node = host.name
+    members = [f"{name}={address}" for name, address in ADDRESSES.items()]
+    host.run("raftd", "init", "--tls", *members)
     settings = _SETTINGS.format(
         address=ADDRESSES[node], plaintext=PLAINTEXT_PORT, tls=TLS_PORT, metrics=METRICS_PORT
     )
@@ -69,9 +73,8 @@ def configure(host: Machine) -> None:
     for name, text in _FILES.items():
         host.run("install", "-D", "--mode=644", "/dev/stdin", f"{UNITS}/{name}", text=text)
     host.run("systemctl", "daemon-reload")
-    host.run("systemctl", "restart", f"raftd@{node}")
+    host.run("systemctl", "enable", "--now", f"raftd@{node}")
     host.until("raftctl leader")
     host.sh("raftctl once --install job.service --every 8s --overdue 2m")
     timers = ("job.timer", f"raftd-backup@{node}.timer")
-    host.run("systemctl", "enable", *timers)
-    host.run("systemctl", "restart", *timers)
+    host.run("systemctl", "enable", "--now", *timers)
