@@ -36,7 +36,9 @@ def unanswered(state: State, now: float, peer: str) -> None:
 
 
 def repeat_pre_votes(state: State) -> None:
-    missed = [peer for peer in state.peers if peer in state.missed_voters - state.votes.keys()]
+    """Ask the voters whose request has failed again, unless they have responded since."""
+    undecided = state.missed_voters - state.votes.keys()
+    missed = [peer for peer in state.peers if peer in undecided]
     state.missed_voters = set()
     state.repeat_deadline = math.inf
     _ask(state, missed, state.current_term + 1, pre_vote=True, transfer=False)

@@ -25,6 +25,7 @@ from raftd.workloads.services import UNRECORDED, Candidate
 _NEAR_MS = 300_000
 _MAX_NEAR = 5
 _RESET = "the watchdog reset the host, because a fenced set had not stopped in time"
+_NO_REASON = "its agent stored no reason in the cluster"
 _WHY_SILENT = "whether {} lost power, crashed, froze or was partitioned, or the other voters failed"
 _LEFT_OVER = "its previous agent has the lock until its lease expires"
 _UNCLEAR = "no probe had passed, and its agent did not report whether one had failed"
@@ -118,15 +119,13 @@ def _diagnose(
     holder = hosts[0].node if hosts else None
     unknown = None
     if move.node and move.node != holder:
-        unknown = f"why {move.node} later lost the lock: its agent stored no reason in the cluster"
+        unknown = f"why {move.node} later lost the lock: {_NO_REASON}"
         if moves.has_expired(changes, move.node, move.revision):
             unknown = _WHY_SILENT.format(move.node)
         suspects.add(move.node)
         evidence += _of_node(recorded, move.node, move.time_ms, 1 << 62)
     elif move.previous and move.lacks_a_stop and not was_reset:
-        unknown = (
-            f"when and why it stopped on {move.previous}: its agent stored no reason in the cluster"
-        )
+        unknown = f"when and why it stopped on {move.previous}: {_NO_REASON}"
         if cause == moves.SILENT:
             unknown = _WHY_SILENT.format(move.previous)
         suspects.add(move.previous)
@@ -146,7 +145,7 @@ def _diagnose_outage(
     if outage.code == SILENT:
         unknown = _WHY_SILENT.format(node)
     elif outage.code is None and node not in suspects:
-        unknown = f"why it last stopped on {node}: its agent stored no reason in the cluster"
+        unknown = f"why it last stopped on {node}: {_NO_REASON}"
     first_ms = max(move.time_ms, outage.start_ms - _NEAR_MS)
     evidence += _of_node(recorded, node, first_ms, outage.latest_ms + _NEAR_MS)
     if outage.end_ms is not None:

@@ -117,14 +117,16 @@ class NodeReport(msgspec.Struct, frozen=True):
     @property
     def rank(self) -> int:
         """The effective leadership priority: 0 if the node is drained, backing off or unhealthy."""
-        is_unhealthy = self.problem is not None or self.data_lost
-        return 0 if self.drained or self.failures or is_unhealthy else self.priority
+        return 0 if self.failures or self._is_drained_or_unhealthy else self.priority
 
     @property
     def only_backs_off(self) -> bool:
         """Whether the node is healthy and not drained, but avoids leadership for a while."""
-        is_unhealthy = self.problem is not None or self.data_lost
-        return self.failures > 0 and not self.drained and not is_unhealthy
+        return self.failures > 0 and not self._is_drained_or_unhealthy
+
+    @property
+    def _is_drained_or_unhealthy(self) -> bool:
+        return self.drained or self.problem is not None or self.data_lost
 
     def missing(self, match_index: int) -> int:
         """Return how many entries a member lacks if its log ends at `match_index`."""
