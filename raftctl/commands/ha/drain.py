@@ -228,9 +228,7 @@ def undrain(session: CommandSession, name: str | None) -> None:
         message = f"withdrew the request to drain {who}; a drain that was run on {who} itself stays"
     else:
         who = _call(session, "Undrain", name, {})
-        message = f"{who} is no longer drained"
-        if drained and who not in drained:
-            message = f"{who} is not drained; still drained: {', '.join(sorted(drained))}"
+        message = _describe_undrain(who, sorted(drained))
     if _has_drain_key(session, who):
         key = {"key": _key(who), "timeout_ms": session.timeout_ms}
         try:
@@ -243,6 +241,14 @@ def undrain(session: CommandSession, name: str | None) -> None:
         session.printer.json({"name": who, "drained": False})
     else:
         session.printer.lines([clean(message)])
+
+
+def _describe_undrain(who: str, drained_before: list[str]) -> str:
+    if who in drained_before:
+        return f"{who} is no longer drained"
+    if drained_before:
+        return f"{who} is not drained; still drained: {', '.join(drained_before)}"
+    return f"{who} is not drained"
 
 
 def _has_drain_key(session: CommandSession, who: str) -> bool:

@@ -115,6 +115,7 @@ def test_a_drain_reports_which_units_have_moved_and_which_stay(
     ]
     assert raftctl("undrain", "node2").text == "node2 is not drained; still drained: node1\n"
     assert raftctl("undrain").text == "node1 is no longer drained\n"
+    assert raftctl("undrain").text == "node1 is not drained\n"
     assert cluster.keys == {}
 
 
