@@ -27,6 +27,8 @@ _NEEDED = (
     *("/var/lib/dpkg", "/usr/bin", "/usr/sbin", "/boot", "/run", "/dev", "/proc", "/sys"),
 )
 """A standby needs these, so a disk must neither contain them nor be inside them."""
+_REPLICA_DAEMONS = "raftd-replica@"
+"""A daemon repeatedly measures the directory of a blank disk, but changes nothing in it."""
 _IMPORT = """mount -t ext4 "$1" "$3"; rmdir "$3/lost+found"
 cp --archive --no-target-directory "$2" "$3"; sync --file-system "$3"; umount --no-mtab "$3"
 """
@@ -52,7 +54,7 @@ def check_unused(path: str) -> None:
         reason = "is not a directory: choose the service's data directory"
     elif inner := _mount_points_in(path):
         reason = f"has a file system mounted on {inner[0]}: unmount it first"
-    elif users := users_of(path):
+    elif users := users_of(path, _REPLICA_DAEMONS):
         reason = (
             f"is in use by {', '.join(users)}: stop the service, and change any shells to another"
             " directory"

@@ -179,10 +179,14 @@ def stop_commands(pids: Iterable[int], *, was_empty: bool) -> set[int]:
     return with_descendants(commands)
 
 
-def users_of(directory: str) -> list[str]:
-    """Return some processes that keep a mount busy, as "bash 4711", without accessing the mount."""
+def users_of(directory: str, ignored_template: str = "") -> list[str]:
+    """Return some processes that keep a mount busy, as "bash 4711", without accessing the mount.
+
+    The instances of `ignored_template`, such as "getty@", do not count."""
     users = []
     for pid in filter(str.isdecimal, names_in("/proc")):
+        if ignored_template and f"/{ignored_template}" in _group(int(pid)):
+            continue
         if _uses(pid, directory):
             command = text_of(f"/proc/{pid}/comm").strip()
             users.append(f"{command} {pid}")

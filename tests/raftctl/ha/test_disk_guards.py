@@ -94,7 +94,7 @@ def test_add_needs_a_large_and_unused_device(refusal, device, monkeypatch):
 
 def test_add_needs_an_unused_directory(refusal, monkeypatch):
     assert "is needed by the system" in refusal(ADD.replace("/srv/shop", "/var/lib"))
-    monkeypatch.setattr(directory, "users_of", lambda _: ["postgres"])
+    monkeypatch.setattr(directory, "users_of", lambda *_: ["postgres"])
     assert "is in use by postgres" in refusal()
 
 

@@ -161,7 +161,7 @@ def host(tmp_path, monkeypatch):
     monkeypatch.setattr(release, "kill_users", lambda *_: fake.commands.append("kill"))
     monkeypatch.setattr(directory, "fill", lambda *_: fake.commands.append("mke2fs"))
     monkeypatch.setattr(directory, "create", lambda _: None)
-    monkeypatch.setattr(directory, "users_of", lambda _: [])
+    monkeypatch.setattr(directory, "users_of", lambda *_: [])
     monkeypatch.setattr(directory, "owners", lambda _: ())
     for entry_point in ("raftd.ha.disk.main", "raftctl.commands.ha.disks"):
         monkeypatch.setattr(f"{entry_point}.Clock", lambda: fake.clock)

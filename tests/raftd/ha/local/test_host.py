@@ -8,7 +8,10 @@ import subprocess
 
 import pytest
 
+from raftd.ha.base.failure import Failure
+from raftd.ha.disk.directory import check_unused
 from raftd.ha.local.files import Files
+from raftd.ha.systemd import processes
 from raftd.ha.systemd.processes import Groups, users_of
 
 
@@ -33,6 +36,17 @@ def test_a_process_is_listed_as_a_user_of_its_working_directory(tmp_path):
     with subprocess.Popen(["cat"], cwd=tmp_path, stdin=subprocess.PIPE) as process:
         assert users_of(str(tmp_path)) == [f"cat {process.pid}"]
         assert users_of(str(tmp_path)[:-1]) == []
+
+
+@pytest.mark.system
+def test_the_replica_daemon_does_not_prevent_the_import_of_a_directory(tmp_path, monkeypatch):
+    monkeypatch.setattr("raftd.ha.disk.directory._NEEDED", ())
+    with subprocess.Popen(["cat"], cwd=tmp_path, stdin=subprocess.PIPE) as process:
+        monkeypatch.setattr(processes, "_group", lambda _: "/a.slice/raftd-replica@shop.service")
+        check_unused(str(tmp_path))
+        monkeypatch.setattr(processes, "_group", lambda _: "/a.slice/shop.service")
+        with pytest.raises(Failure, match=f"is in use by cat {process.pid}"):
+            check_unused(str(tmp_path))
 
 
 @pytest.mark.parametrize("seed", range(8))
