@@ -13,6 +13,7 @@ import pytest
 from raftd.ha.fence.device import TIMEOUT_S
 from tests.hosts.fence.guest import BOOT_S
 from tests.hosts.package.hosts import ADDRESSES
+from tests.support.waiting import wait_until
 
 INIT = f"raftd init --trust-network {' '.join(f'{n}={ip}' for n, ip in ADDRESSES.items())}"
 FENCED = "test -e /run/raftd-elect/app.service.fence; systemctl is-active app"
@@ -82,7 +83,8 @@ def test_a_process_in_the_mount_resets_the_host_before_the_next_one_starts(holde
 
 def test_the_host_is_reset_if_its_watchdog_daemon_is_frozen(holder, hosts):
     holder.sh("systemctl kill --signal=STOP raftd-fence@watchdog0")
-    started = float(hosts["node2"].until("sleep 1; grep . /run/started"))
+    wait_until(lambda: holder.resets, "the reset")
+    _, started = partition(hosts)  # A host that is back before its lease expires keeps the set.
     assert len(holder.resets) == 1
     assert holder.resets.pop() < started
 
