@@ -1,3 +1,3 @@
 """raftd: a Raft consensus daemon with high availability for systemd services."""
 
-__version__ = "0.7.0"
+__version__ = "0.8.0"
