@@ -28,6 +28,6 @@ def advice(unit: str, disk: str) -> str:
     """Describe a set that lacks a disk, and both remedies."""
     return (
         f"its data is on the disk {disk}, which its unit does not mount. Add RequiresMountsFor="
-        f" and reload systemd, or repeat `raftctl units add` with `--disk {disk}`. To run it"
+        f" and reload systemd, or give `--disk {disk}` to `raftctl units set` or `add`. To run it"
         f" without that data, use `{join(['raftctl', 'disks', 'separate', disk, unit])}`"
     )

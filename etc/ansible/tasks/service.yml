@@ -4,7 +4,8 @@
 
 - name: Set up the service
   vars:
-    words: "{{ ['raftctl', 'units', 'add', service.unit, '--output=json'] + service.options | default([], true) }}"
+    service_options: "{{ service.options | default([], true) }}"
+    words: "{{ ['raftctl', 'units', 'add', service.unit, '--replace', '--output=json'] + service_options }}"
     add: "{{ words | map('quote') | join(' ') }}"
     responses: "{{ ansible_play_hosts | map('extract', hostvars, 'preview') | selectattr('stdout', 'defined') | list }}"
     previews: "{{ responses | map(attribute='stdout') | map('from_json') | list }}"

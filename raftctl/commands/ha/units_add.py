@@ -29,6 +29,7 @@ from raftd.ha.provision import adding, conflicts, effects, existing, own_files, 
 from raftd.ha.provision.plan import Plan, agent_unit, make
 from raftd.ha.provision.request import Request
 from raftd.ha.systemd.unit import ip_of
+from raftd.ha.systemd.unit_set import Graph
 from raftd.workloads.agents import Report, local_data_advice
 from raftd.workloads.keys import DISKS
 from raftd.workloads.services import Candidate
@@ -128,6 +129,9 @@ def _shared_options(command: Callable[..., Any]) -> Callable[..., Any]:
 @click.command(cls=Command, examples=_EXAMPLES)
 @click.argument("words", nargs=-1, metavar="UNIT|ADDRESS...", shell_complete=complete_services)
 @click.option("--name", metavar="NAME", help="Group addresses without a service as NAME.target.")
+@click.option(
+    "--replace", is_flag=True, help="Drop the existing addresses and settings that you omit."
+)
 @_shared_options
 @pass_session
 def add(session: CommandSession, /, **given: Any) -> None:
@@ -145,15 +149,16 @@ def add(session: CommandSession, /, **given: Any) -> None:
     service and its triggers, and enables the agent. Files that you wrote or edited are never
     overwritten.
 
-    If you repeat the command, it drops the addresses and settings that you omit, but keeps disks.
-    To change only one thing, use `raftctl units set`. At a terminal, you have 10 seconds to press
-    Ctrl-C before the command drops a live address or stops a service with local data.
+    If you repeat the command, it refuses to drop an address or a setting. To change only one thing,
+    use `raftctl units set`. With --replace, the command drops the addresses and settings that you
+    omit, but keeps disks. At a terminal, you have 10 seconds to press Ctrl-C before the command
+    drops a live address or stops a service with local data.
 
     The exit status is 6 if the setup is refused, which changes nothing, and 1 if the service fails
     to start. It is 5 if this host lacks the service or a copy of a disk.
     """
     asked = request.for_units(given["words"], given["address"], given["interface"], given["name"])
-    asked = request.with_settings(asked, given)
+    asked = request.with_settings(asked, given)._replace(may_drop=given["replace"])
     status = fetch_status(session)
     with own_files.locked():
         _change(session, status, asked, given, may_pause=os.isatty(2))
@@ -202,10 +207,8 @@ def _change(
 ) -> None:
     """Validate and apply a request, and print the result."""
     node, force, dry_run = status["node"], given["force"], given["dry_run"]
-    if given["disk"]:
-        asked = request.with_disks(asked, given["disk"], below(session, DISKS))
     graph = adding.current_graph(asked.unit, may_reload=not dry_run)
-    plan = make(asked, graph)
+    plan = _plan(session, asked, graph, given["disk"])
     preflight_failure = trials.try_preflight(plan)  # first, because it can take long
     queue = survey.units(session).get(asked.unit, [])
     if plan.changes:
@@ -252,6 +255,16 @@ def _change(
         state = "has no agent in the queue" if own is None else own.state
         journal = f"journalctl -u {quote(agent_unit(plan.unit))} -u {quote(plan.unit)}"
         raise Failure(f"{plan.unit} is set up on this host, but {state}: see `{journal}`")
+
+
+def _plan(session: CommandSession, asked: Request, graph: Graph, disks: Sequence[str]) -> Plan:
+    """Return the plan for a request with these replicated disks. Raises Failure."""
+    if disks:
+        asked = request.with_disks(asked, disks, below(session, DISKS))
+    plan = make(asked, graph)
+    if not asked.may_drop:
+        effects.prevent_losses(plan)
+    return plan
 
 
 def _has_failed(own: Candidate) -> bool:

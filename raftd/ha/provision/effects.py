@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
+from shlex import quote
 
 from raftd.ha.base.failure import refuse
 from raftd.ha.local.files import Files
 from raftd.ha.local.settings import KINDS
 from raftd.ha.local.settings_review import check_digest, in_effect
+from raftd.ha.provision.own_files import OwnFiles
 from raftd.ha.provision.plan import Plan
 from raftd.ha.provision.request import flat
 from raftd.ha.systemd.unit import ip_of
@@ -26,6 +28,21 @@ def dropped(plan: Plan) -> list[str]:
         # If the kind of the check changes, as from tcp to http, the set still has a check.
         lost_settings += [f"check.{key}" for key in lost_keys if key not in KINDS]
     return sorted(_dropped_ips(plan)) + lost_settings
+
+
+def prevent_losses(plan: Plan) -> None:
+    """Refuse a plan that would drop an address or a setting, for `add` without --replace."""
+    # Only --exclusive drops `required = false`, which makes the check stricter.
+    losses = [name for name in dropped(plan) if name != "check.required"]
+    if OwnFiles(plan.unit).settings in plan.kept:
+        losses = sorted(_dropped_ips(plan))  # The administrator's own file decides the settings.
+    if losses:
+        refuse(
+            f"{plan.unit} is already set up on this host, and this command would drop"
+            f" {', '.join(losses)}. To change only what you specify, use"
+            f" `raftctl units set {quote(plan.unit)}`. To drop what you omit, use"
+            " `raftctl units add --replace`"
+        )
 
 
 def _dropped_ips(plan: Plan) -> set[str]:

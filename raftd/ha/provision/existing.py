@@ -124,7 +124,7 @@ def changed(word: str, added: Sequence[str], removed: Sequence[str]) -> Request:
             f"{elected_ip} is elected alone: remove it with `raftctl units remove`, and then add"
             " the addresses that should move together with `raftctl units add --name NAME`"
         )
-    return present._replace(addresses=addresses, removed=removed_ips)
+    return present._replace(addresses=addresses, removed=removed_ips, may_drop=True)
 
 
 def add_command(name: str, members: Sequence[SetUnit]) -> str:

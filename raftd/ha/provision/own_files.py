@@ -166,7 +166,8 @@ def refuse_foreign(path: Path | str, difference: str) -> NoReturn:
     """Refuse a request that would need a change to an administrator's file."""
     refuse(
         f"{path} {difference}, and raftctl does not overwrite a file that was written or edited by"
-        " hand: edit the file, omit the option, or move the file away and run `raftctl units add`"
+        " hand: edit the file, omit the option, or move the file away and run"
+        " `raftctl units add --replace` with all options"
     )
 
 

@@ -60,7 +60,9 @@ class Request(NamedTuple):
     given: Collection[str] = ()
     """The settings that options have set or cleared. An administrator's file must agree on them."""
     removed: Collection[str] | None = None
-    """The IP addresses that `set` removes. None for `add`, which removes whatever is omitted."""
+    """The IP addresses that `set` removes. None for `add`, which lists all that stay."""
+    may_drop: bool = False
+    """The set may lose addresses and settings, as with `set` and `add --replace`."""
 
 
 class AddressParts(NamedTuple):

@@ -21,9 +21,10 @@ def test_a_setup_is_changed_and_copied_without_an_interruption(servers):
     units(first, f"add app --address {IP}/24 --notify 'echo token=s3cret' --check-command true")
     started = first.show("app", "InvocationID")
     assert IP in str(units(second, "add app --dry-run")["differences"])
-    trial = units(first, "add app --ttl 9 --dry-run")
+    assert f"would drop {IP}, notify, check." in refused(first, "add app --ttl 9")
+    trial = units(first, "add app --replace --ttl 9 --dry-run")
     assert (trial["dropped"], trial["stopped"]) == ([IP, "notify", "check"], [IP])
-    cancelled = at_terminal(first, "timeout --foreground -s INT 9 raftctl units add app")
+    cancelled = at_terminal(first, "timeout --foreground -s INT 9 raftctl units add app --replace")
     assert f"dropping {IP} in 10 s" in cancelled.stdout
     assert not units(first, f"set {IP} --ttl 20 --check-grace 1m --address {OTHER}/24")["dropped"]
     assert owners(servers, IP) == owners(servers, OTHER) == ["node1"]
@@ -46,7 +47,7 @@ def test_a_setup_is_changed_and_copied_without_an_interruption(servers):
     assert units(second, "set app --no-check --no-notify")["dropped"] == ["notify", "check"]
     assert second.show("raftd-elect@app", "ActiveState") == "inactive"
     assert "Setup" in second.run("raftctl", "units", "show", "app", user="raftd").stdout
-    assert at_terminal(first, "raftctl units add app").returncode == 0
+    assert at_terminal(first, "raftctl units add app --replace").returncode == 0
     assert (owners(servers, IP), turns(servers)) == ([], ["node1"])
     assert first.show("app", "InvocationID") == started
 

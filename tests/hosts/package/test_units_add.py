@@ -46,6 +46,7 @@ def test_a_running_service_is_added_changed_and_removed(host):
     said = host.sh("raftctl units add app --ttl 9s --check-command ': s3cret'")
     for expected in ("passes", "only 2.4 s to stop", "no standby", "quorum", "keeps its TTL of 15"):
         assert expected in said
+    assert "would drop ttl, check." in refused(host, "add app --force")
     assert host.show("app", "InvocationID") == started
     assert units(host, "remove app")["deleted"] == ["/etc/raftd/units/app.toml"]
     assert not units(host, "remove app")["changed"]
@@ -77,13 +78,14 @@ def test_addresses_are_added_concurrently_and_move_when_the_holder_removes_them(
         units(host, "add --name web 192.0.2.10/24 '2001:DB8:0::10/64/br-a+b%i.7'")
     assert owners(servers, "2001:db8::10") == ["node1"]
     started = first.show(ADDRESS, "InvocationID")
-    everywhere(servers, "add --name web 192.0.2.10/24 192.0.2.11/24")
+    everywhere(servers, "add --replace --name web 192.0.2.10/24 192.0.2.11/24")
     assert (owners(servers, "2001:db8::10"), owners(servers, "192.0.2.11")) == ([], ["node1"])
     assert first.show(ADDRESS, "InvocationID") == started
     everywhere(servers, "remove web")
 
     first.sh("touch /run/primary")
     everywhere(servers, "add 192.0.2.10/24 --exclusive --check-command 'test -e /run/primary'")
+    assert "would drop check." in refused(servers["node2"], "add 192.0.2.10/24 --ttl 3s")
     assert "no standby can take" in refused(first, "remove 192.0.2.10")
     assert owners(servers, "192.0.2.10") == ["node1"]
     for node in ("node3", "node2", "node1"):
@@ -129,7 +131,7 @@ def test_a_service_is_removed_only_where_that_is_safe(servers):
         assert units(host, "add app --address 192.0.2.10/24")["node"] == "node1"
     assert owners(servers, "192.0.2.10") == ["node1"]
     for address in ("192.0.2.11", "192.0.2.10"):
-        units(first, f"add app --address {address}/24")
+        units(first, f"add app --replace --address {address}/24")
         assert owners(servers, address) == ["node1"]
     assert owners(servers, "192.0.2.11") == []
     first.until("raftctl status --check")
@@ -141,7 +143,7 @@ def test_a_service_is_removed_only_where_that_is_safe(servers):
     assert "starts at boot" in refused(second, "remove app")
     second.sh("systemctl disable app; raftctl units hold app")
     assert "maintenance mode" in refused(second, "remove app")
-    assert "maintenance mode" in refused(first, "add app")
+    assert "maintenance mode" in refused(first, "add app --replace")
     second.sh("raftctl units resume app")
     servers.cut("node3")
     refused(third, "remove app", 4)

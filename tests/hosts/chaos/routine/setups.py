@@ -54,6 +54,10 @@ class Setup(NamedTuple):
         addresses = [f"--address={ip}/24" for ip in sorted(self.addresses)]
         return ["add", *name, *addresses, *self.options.values()]
 
+    def drops_from(self, old: Setup) -> bool:
+        """Return whether this setup lacks an address or a setting that `old` has."""
+        return bool(old.addresses - self.addresses or old.options.keys() - self.options.keys())
+
     def set_words(self, old: Setup) -> list[str] | None:
         """Return the `units set` command that turns `old` into this setup, if there is one."""
         dropped = old.options.keys() - self.options.keys()

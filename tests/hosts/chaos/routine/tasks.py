@@ -63,6 +63,9 @@ class Administrator:
         unit, setups, holder = new.unit, self.cluster.setups[new.unit], self.lab.holder(new.unit)
         words = node in setups and self.chance.random() < 0.7 and new.set_words(setups[node])
         line = shlex.join(["raftctl", "-ojson", "units", *(words or new.add_words())])
+        if not words and node in setups and new.drops_from(setups[node]):
+            self.lab.command(node, line, {REFUSED})
+            line += " --replace"
         statuses = {0, REFUSED} if unit in self.cluster.held else {0}
         if any(self.cluster.owner(ip) not in {None, unit} for ip in new.addresses):
             statuses = {REFUSED}

@@ -1,4 +1,4 @@
-"""`raftctl units set` changes only what is given, and `add` names everything that it drops."""
+"""`raftctl units set` changes only what is given, and `add --replace` names all that it drops."""
 
 import random
 import shlex

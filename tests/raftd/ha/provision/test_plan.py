@@ -17,7 +17,7 @@ def written(own, asked, *facts):
     return made
 
 
-def test_a_repeated_add_drops_omitted_options_but_still_starts_the_triggers_it_disabled(own):
+def test_a_replacing_add_drops_omitted_options_but_still_starts_the_triggers_it_disabled(own):
     trigger = f"app.socket triggers {APP}"
     enabled = (trigger, "app.socket is enabled", f"{BOOT} pulls app.socket")
     asked = ask("app 192.0.2.10/24", command="true")
