@@ -33,6 +33,11 @@ from raftd.workloads.preferences import Preference
 from raftd.workloads.services import Candidate, Move
 
 _HEADS = (Column("UNIT"), Column("ROLE"), Column("ON THIS HOST"))
+_SETTINGS = (
+    *("ttl_ms", "stop_time_ms", "fence", "max_crashes", "crash_window_ms", "check", "preflight"),
+    *("notify", "notify_timeout_ms"),
+)
+"""The JSON fields that are null if the user cannot find out the settings."""
 
 
 @click.command(cls=Command, examples="raftctl units show nginx")
@@ -47,7 +52,8 @@ def show(session: CommandSession, unit: str) -> None:
     fails with the reason.
 
     To repeat the setup on another host, copy the files in the "Copy" lines, and then run the
-    command in the "Setup" line.
+    command in the "Setup" line. Only root can read a settings file. Other users see the settings
+    that this host's agent reports, without commands, URLs and these two lines.
     """
     name = survey.unit_named(session, unit)
     if Files("").elected() & {name, f"{unit}.target"} == {f"{unit}.target"}:
@@ -72,7 +78,7 @@ def show(session: CommandSession, unit: str) -> None:
     except Failure as failure:
         silence = failure
     try:
-        local, refusal = _on_this_host(name)
+        local, refusal = _on_this_host(session, name)
     except Failure as failure:
         raise silence or failure from None
     found |= local
@@ -116,12 +122,14 @@ def _describe_host(host: dict[str, Any]) -> str:
     return description
 
 
-def _on_this_host(name: str) -> tuple[dict[str, Any], Failure | None]:
+def _on_this_host(session: CommandSession, name: str) -> tuple[dict[str, Any], Failure | None]:
     """Return the local set and its settings, and why an agent would reject it. Raises Failure."""
-    from raftd.ha.provision import existing  # noqa: PLC0415 - `raftctl units` does not need it
+    from raftd.ha.provision import existing, visible  # noqa: PLC0415 - only `show` needs them
 
     files = Files(name)
-    chosen = settings.load(name)
+    is_private = visible.is_private(name)
+    known = visible.reported_settings(session, name) if is_private else settings.load(name)
+    chosen = known or settings.Settings()
     graph = Graph(query, files.hints())
     check_loaded(name, graph[graph.real_name(name)].load)
     others = {**files.other_sets(), **unsaved_sets(graph, files)}
@@ -138,7 +146,8 @@ def _on_this_host(name: str) -> tuple[dict[str, Any], Failure | None]:
     helpers = [helper.name for helper in storage.helpers]
     devices = [{"path": path, "missing": files.lacks_device(path)} for path in storage.devices]
     check = None if chosen.check is None else _check(chosen.check, names)
-    add_command = existing.add_command(name, members) if name in files.elected() else None
+    has_command = name in files.elected() and not is_private
+    add_command = existing.add_command(name, members) if has_command else None
     edited_files = existing.edited_files(name, graph, [*members, *storage.helpers])
     local_set: dict[str, Any] = {
         "set": units,
@@ -155,8 +164,10 @@ def _on_this_host(name: str) -> tuple[dict[str, Any], Failure | None]:
         "notify": chosen.notify or None,
         "notify_timeout_ms": round(chosen.notify_timeout_s * 1000),
         "add_command": add_command,
-        "edited_files": edited_files,
+        "edited_files": [] if is_private else edited_files,
     }
+    if known is None:
+        local_set |= dict.fromkeys(_SETTINGS)
     return local_set, refusal
 
 
@@ -187,13 +198,20 @@ def _command_facts(shown: dict[str, Any]) -> Iterator[tuple[str, str]]:
         yield "Notify", shown["notify"]
 
 
-def _facts(found: dict[str, Any], preference: Preference) -> Iterator[tuple[str, str]]:
+def _time_facts(found: dict[str, Any]) -> Iterator[tuple[str, str]]:
+    if found["ttl_ms"] is None:
+        yield "Settings", "unknown: only root can read them, and this host's agent reports none"
+        return
     ttl = words.duration(found["ttl_ms"])
     if (held_ms := found["holder_ttl_ms"]) not in {None, found["ttl_ms"]}:
         holder = found["hosts"][0]["node"]
         ttl += f" ({holder} keeps its lease of {words.duration(held_ms)} until the set moves)"
     yield "TTL", ttl
     yield "Stop time", words.duration(found["stop_time_ms"])
+
+
+def _facts(found: dict[str, Any], preference: Preference) -> Iterator[tuple[str, str]]:
+    yield from _time_facts(found)
     if found["fence"]:
         yield "Fence", "by watchdog"
     yield from _storage_facts(found)

@@ -166,7 +166,7 @@ def read(name: str) -> dict[str, Any]:
         has_other_owner = status.st_uid not in {0, os.geteuid()}
         is_writable_by_others = bool(status.st_mode & 0o022)
         if has_other_owner or is_writable_by_others:
-            message = f"{path} is writable by non-root users: run `chown root` and `chmod 644`"
+            message = f"{path} is writable by non-root users: run `chown root` and `chmod 600`"
             raise Failure(message, ExitCode.USAGE)
         table = toml_file.decode(toml_file.read(path), quotes=False)
         from_table(table)  # This only validates the table.

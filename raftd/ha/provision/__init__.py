@@ -2,6 +2,7 @@
 
 request       Parses what the administrator asks for.
 existing      Reads the present setup, as a request or as a command line.
+visible       Finds the settings that a user other than root may see.
 plan          Validates the request against this host's units, and lists the changes.
 dependencies  Decides which dependencies the units of the set need.
 ordering      Omits the dependencies that would create an ordering cycle.

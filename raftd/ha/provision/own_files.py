@@ -1,6 +1,6 @@
 """The files that `raftctl units add` writes for the elected unit NAME.
 
-/etc/raftd/units/NAME.toml                   The settings.
+/etc/raftd/units/NAME.toml                   The settings. Only root can read them.
 /etc/systemd/system/NAME                     The target that groups addresses without a service.
 /etc/systemd/system/UNIT.d/raftd-units.conf  The dependencies of a unit of the set.
 /run/raftd-elect/NAME.pending                Exists until systemd and the agent have been reloaded.
@@ -32,8 +32,6 @@ from raftd.ha.provision.directives import Directive, parse, started_units
 
 _LOCK_S = 60.0
 _DROP_IN = "raftd-units.conf"
-_CONFIDENTIAL = r"(?m)^(command =|notify =|http = .*\?)"
-"""Finds the settings that can contain a password: shell commands, and URLs with a query."""
 
 
 class OwnFiles:
@@ -119,9 +117,9 @@ class OwnFiles:
         return starters
 
     def write(self, path: Path, body: str) -> None:
-        """Replace a file atomically and durably, and add the two comment lines. If the text could
-        contain a password, only root can read the file."""
-        mode = 0o600 if re.search(_CONFIDENTIAL, body) else 0o644
+        """Replace a file atomically and durably, and add the two comment lines. Only root can
+        read the settings file, because a command or a URL can contain a password."""
+        mode = 0o600 if path == self.settings else 0o644
         try:
             if not path.parent.is_dir():
                 path.parent.mkdir(parents=True)

@@ -33,9 +33,8 @@ def test_a_setup_is_changed_and_copied_without_an_interruption(servers):
     assert shown["edited_files"] == [f"{UNITS}/app.service"]
     assert "Differs" not in second.sh(shown["add_command"])
     assert units(second, "show app")["add_command"] == shown["add_command"]
-    denied = first.run("raftctl", "units", "show", "app", user="raftd", check=False)
-    assert denied.returncode == 7
-    assert "s3cret" not in denied.stdout + denied.stderr + first.sh("journalctl -t raftd-elect")
+    public = first.run("raftctl", "units", "show", "app", user="raftd")
+    assert "s3cret" not in public.stdout + public.stderr + first.sh("journalctl -t raftd-elect")
 
     assert units(second, f"set app --remove-address {OTHER}")["stopped"] == []
     assert f"--remove-address {OTHER}" in refused(third, f"add {OTHER}/24")
@@ -46,7 +45,7 @@ def test_a_setup_is_changed_and_copied_without_an_interruption(servers):
     second.sh("systemctl stop raftd-elect@app")
     assert units(second, "set app --no-check --no-notify")["dropped"] == ["notify", "check"]
     assert second.show("raftd-elect@app", "ActiveState") == "inactive"
-    assert "Setup" in second.run("raftctl", "units", "show", "app", user="raftd").stdout
+    assert "only root" in second.run("raftctl", "units", "show", "app", user="raftd").stdout
     assert at_terminal(first, "raftctl units add app --replace").returncode == 0
     assert (owners(servers, IP), turns(servers)) == ([], ["node1"])
     assert first.show("app", "InvocationID") == started
