@@ -39,7 +39,8 @@ def remove(session: CommandSession, unit: str, dry_run: bool) -> None:
     The command needs a quorum, unless this host's node reports that it has been removed.
 
     The exit status is 6 in maintenance mode, on a service's holder that still has standbys, and if
-    this host could afterwards start the service or its address beside another holder.
+    this host could afterwards start the service or its address, or mount its disk, beside another
+    holder.
     """
     found: dict[str, Any] = {"unit": unit, "changed": False, "dry_run": dry_run}
     found |= {"deleted": [], "kept": [], "disabled": [], "remaining": [], "warnings": []}

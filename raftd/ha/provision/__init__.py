@@ -11,6 +11,7 @@ effects       Finds what the plan would drop, stop or endanger.
 trials        Runs the plan's health check and preflight command once.
 adding        Applies the plan, and waits for the agent.
 removing      Takes a set off this host.
+mounters      Finds the units that would mount a removed set's disk.
 own_files     Writes files, and tells them from those of an administrator.
 directives    Parses and formats the lines of the generated unit files.
 

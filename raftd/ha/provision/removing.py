@@ -17,6 +17,7 @@ from raftd.ha.cluster.session import Session, fetch_status
 from raftd.ha.cluster.survey import Survey
 from raftd.ha.local import settings
 from raftd.ha.local.files import Files
+from raftd.ha.provision import mounters
 from raftd.ha.provision.adding import polls, stop, systemctl
 from raftd.ha.provision.own_files import OwnFiles
 from raftd.ha.provision.plan import agent_unit
@@ -132,8 +133,8 @@ class Removal:
             return
         if risks := list(self.risks()):
             refuse(
-                f"without its agent, this host could run {self._name} beside {' or '.join(rivals)}:"
-                f" {'; '.join(risks)}"
+                f"without its agent, this host could run {self._name} or use its disk beside"
+                f" {' or '.join(rivals)}: {'; '.join(risks)}"
             )
 
     def risks(self) -> Iterator[str]:
@@ -152,6 +153,7 @@ class Removal:
                 yield f"another set of this host starts {name}, so remove that set first"
             if ip_of(name):
                 yield from self._risks_of_address(name)
+        yield from mounters.risks(self._graph, self._members)
 
     def _risks_of_address(self, address: str) -> Iterator[str]:
         """Describe the administrator's dependencies that would still start a floating address."""
