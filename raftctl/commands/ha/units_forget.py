@@ -23,6 +23,9 @@ def forget(session: CommandSession, unit: str) -> None:
     Use this command so that a retired UNIT is no longer reported as down. First disable and stop
     raftd-elect@UNIT on all hosts. The command deletes the records of the service's last move, last
     holder and preferred hosts. On the last host, `raftctl units remove` does this automatically.
+
+    The exit status is 6 if UNIT has an agent. If an agent starts or a record changes while the
+    command runs, it deletes nothing and exits with status 8.
     """
     name = survey.unit_named(session, unit)
     if candidates := survey.units(session).get(name):

@@ -29,6 +29,16 @@ def below(
     }
 
 
+def revisions(session: Session, prefix: str) -> dict[str, int]:
+    """Return the full keys under `prefix`, each with the revision of its last change, which a
+    transaction can compare. Raises Failure."""
+    return {
+        _text(item["key"]): item["modified"]
+        for page in pages(session, prefix.encode())
+        for item in page
+    }
+
+
 def _text(data: str) -> str:
     return encoding.from_wire(data).decode(errors="replace")
 

@@ -13,11 +13,21 @@ from raftd.client.protocol import LEASES, NODE
 from raftd.client.values import Compare, Delete, Txn
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster.keys import below
+from raftd.ha.cluster.keys import below, revisions
 from raftd.ha.cluster.session import Session
 from raftd.ha.systemd.unit import elected_name, ip_of
 from raftd.workloads import agents, preferences, services
-from raftd.workloads.keys import AGENTS, DRAINED, HOLDERS, MOVES, PREFERENCES, SERVICES, report_of
+from raftd.workloads.keys import (
+    AGENTS,
+    DRAINED,
+    HOLDERS,
+    MOVES,
+    PREFERENCES,
+    SERVICES,
+    UNITS,
+    place_of,
+    report_of,
+)
 from raftd.workloads.preferences import Preference
 from raftd.workloads.services import Candidate, agent_of
 from raftd.workloads.status import Status
@@ -180,12 +190,31 @@ def do(session: Session, call: Call[T]) -> T:
 
 
 def forget(session: Session, name: str) -> bool:
-    """Delete the records of a unit, and return whether it had any. Raises Failure."""
-    prefixes = (SERVICES, HOLDERS, PREFERENCES, MOVES)
-    deletions = [Delete(prefix + name) for prefix in prefixes if name in below(session, prefix)]
-    if deletions:
-        do(session, calls.txn(Txn([], deletions)))
-    return bool(deletions)
+    """Delete the records of a unit that has no agent, and return whether it had any. Raises
+    Failure, with the status COMPARE_FAILED if an agent has appeared or a record has changed."""
+    records = {}
+    for prefix in (SERVICES, HOLDERS, PREFERENCES, MOVES):
+        key = prefix + name
+        if modified := revisions(session, key).get(key):
+            records[key] = modified
+    if not records:
+        return False
+
+    has_no_agent = Compare(UNITS + name, held=0)
+    queue = locks(session).get(name, [])
+    if services.is_only_part(queue):  # No agent of the unit can run while another set has its lock.
+        has_no_agent = is_queued(name, queue[0])
+    unchanged = [Compare(key, modified=modified) for key, modified in records.items()]
+    deletions = [Delete(key) for key in records]
+    if not do(session, calls.txn(Txn([has_no_agent, *unchanged], deletions))):
+        message = f"{name} has just been elected or changed: check `raftctl units`, and try again"
+        raise Failure(message, ExitCode.COMPARE_FAILED)
+    return True
+
+
+def is_queued(name: str, candidate: Candidate) -> Compare:
+    """Return the condition that the candidate is still in the queue for the unit's lock."""
+    return Compare(place_of(name, candidate.lease), ">", created=0)
 
 
 def withdraw_move(session: Session, name: str, node: str) -> None:

@@ -6,8 +6,8 @@ description of what will be lost to `confirm`, which raises an exception unless 
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from shlex import quote
 
 from raftd.client.protocol import KV
@@ -118,6 +118,7 @@ def remove(store: Store, confirm: Confirm) -> str:
     name = store.name
     copy = copies.find(name)
     record = store.read()
+    entries = separating.entries_of(store)
     disk, node, members = _survey(store, record or Record())
     if copy and record and (record.id != copy.record.id or node not in record.hosts):
         record = None  # This copy has been replaced, so the record is not this host's to change.
@@ -139,17 +140,30 @@ def remove(store: Store, confirm: Confirm) -> str:
     confirm(f"{node} will no longer have a copy of {name}. Its DRBD metadata will be erased.")
     if copy is not None:
         run("systemctl", "disable", "--now", f"raftd-replica@{name}.service", timeout_s=120)
-    if record and not others:
-        separating.forget(store)
-    if record and others and may_be_newest:
-        store.write_current(record._replace(copies=tuple(others)), *current)
-    elif record:
-        store.write(record._replace(copies=tuple(others)) if others else None)
+    with _advising_to_restart(copy):
+        if record and not others:
+            store.delete(entries)
+        elif record and may_be_newest:
+            store.write_current(record._replace(copies=tuple(others)), *current)
+        elif record:
+            store.write(record._replace(copies=tuple(others)))
     store.call(f"{KV}.Delete", changes=True, key=store.report_key(node))
     if copy is None:
         return f"removed {name} from {node}"
     _uninstall(copy)
     return f"removed {name} from {node}; the files on {copy.path} were not erased"
+
+
+@contextmanager
+def _advising_to_restart(copy: Copy | None) -> Iterator[None]:
+    """Add to a Failure how to start the replica daemon that `remove` has already disabled."""
+    try:
+        yield
+    except Failure as failure:
+        if copy is not None:
+            daemon = f"raftd-replica@{copy.name}"
+            failure.add_note(f"To keep the copy instead, run `systemctl enable --now {daemon}`.")
+        raise
 
 
 def _check_unneeded(copy: Copy) -> None:

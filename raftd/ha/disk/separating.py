@@ -7,8 +7,7 @@ from collections.abc import Callable
 from raftd.client.protocol import KV
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
-from raftd.ha.cluster.encoding import wire
-from raftd.ha.cluster.keys import below
+from raftd.ha.cluster.keys import below, revisions
 from raftd.ha.cluster.survey import units
 from raftd.ha.disk.store import Store
 from raftd.ha.disk.survey import survey
@@ -18,13 +17,10 @@ from raftd.workloads.disks import unit_of
 from raftd.workloads.status import Status
 
 
-def forget(store: Store) -> None:
-    """Delete all entries of the disk."""
-    for unit_and_disk in below(store.session, keys.DISK_USERS):
-        _, _, disk = unit_and_disk.partition("/")
-        if disk == store.name:
-            key = wire(f"{keys.DISK_USERS}{unit_and_disk}".encode())
-            store.call(f"{KV}.Delete", changes=True, key=key)
+def entries_of(store: Store) -> dict[str, int]:
+    """Return the keys of all entries of the disk, each with the revision of its last change."""
+    entries = revisions(store.session, keys.DISK_USERS)
+    return {key: modified for key, modified in entries.items() if key.endswith(f"/{store.name}")}
 
 
 def separate(store: Store, unit: str, confirm: Callable[[str], None]) -> str:

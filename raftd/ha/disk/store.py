@@ -5,6 +5,7 @@ Writes stall while a handler starts, so this module does not load the typed clie
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from raftd.client.protocol import KV, NODE
@@ -71,13 +72,26 @@ class Store:
             )
         return record
 
-    def write(self, record: Record | None) -> None:
-        """Replace or delete the record, unless it has changed since the last `read`."""
-        change = {"delete": self._key}
-        if record is not None:
-            change = {"put": self._key, "value": wire(disks.encode(record).encode())}
-        compare = [{"key": self._key, **self._unchanged}]
-        if not self.call(f"{KV}.Txn", changes=True, compare=compare, then=[change])["succeeded"]:
+    def write(self, record: Record) -> None:
+        """Replace the record, unless it has changed since the last `read`."""
+        change = {"put": self._key, "value": wire(disks.encode(record).encode())}
+        self._commit([], [change])
+
+    def delete(self, entries: Mapping[str, int]) -> None:
+        """Delete the record together with the keys in `entries`, which maps each to the revision
+        at which it was last changed. Delete nothing if one of them has changed since."""
+        conditions = []
+        deletions = [{"delete": self._key}]
+        for name, modified in entries.items():
+            key = wire(name.encode())
+            conditions.append({"key": key, "modified": modified})
+            deletions.append({"delete": key})
+        self._commit(conditions, deletions)
+
+    def _commit(self, conditions: Sequence[object], changes: Sequence[object]) -> None:
+        """Make the changes if the conditions hold, and the record is as `read` has found it."""
+        compare = [{"key": self._key, **self._unchanged}, *conditions]
+        if not self.call(f"{KV}.Txn", changes=True, compare=compare, then=changes)["succeeded"]:
             message = f"the state of the disk {self.name} has just changed: try again"
             raise Failure(message, ExitCode.COMPARE_FAILED)
 

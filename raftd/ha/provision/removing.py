@@ -8,7 +8,7 @@ from shlex import quote
 from typing import Any
 
 from raftd.client import calls
-from raftd.client.values import Put, Txn
+from raftd.client.values import Compare, Put, Txn
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.cluster import survey
@@ -24,7 +24,8 @@ from raftd.ha.provision.plan import agent_unit
 from raftd.ha.systemd.storage import find_storage, in_stop_order
 from raftd.ha.systemd.unit import TRIGGERS, ip_of, query
 from raftd.ha.systemd.unit_set import Graph, SetUnit, discover
-from raftd.workloads.keys import HOLDS, MOVES
+from raftd.workloads.keys import DRAINED, HOLDS, MOVES
+from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 
 _NOTICE_S = 8.0
@@ -257,10 +258,22 @@ class Removal:
                     # A drained or ineligible standby accepts no move, but takes the addresses
                     # when this host's agent stops.
                     return
-                request_move = Put(MOVES + name, successor.node)
-                survey.do(self._session, calls.txn(Txn([], [request_move])))
-                has_requested_move = True
+                if self._request_move(cluster.units[name][0], successor):
+                    has_requested_move = True
         raise Failure(f"no standby has taken {name} over, so it was not removed: `raftctl doctor`")
+
+    def _request_move(self, holder: Candidate, successor: Candidate) -> bool:
+        """Request a move to `successor`. Return False if a reason for that choice has changed."""
+        name = self._name
+        conditions = [
+            Compare(MOVES + name, absent=True),
+            Compare(HOLDS + name, absent=True),
+            Compare(DRAINED + successor.node, absent=True),
+            survey.is_queued(name, holder),
+            survey.is_queued(name, successor),
+        ]
+        request = Put(MOVES + name, successor.node)
+        return survey.do(self._session, calls.txn(Txn(conditions, [request]))).succeeded
 
     def _forget_if_last(self) -> None:
         """Wait a limited time until this host has left the queue for the set's lock. If no other
@@ -268,6 +281,11 @@ class Removal:
         for _ in polls():  # A killed agent stays in the queue until its lease expires.
             queue = survey.units(self._session).get(self._name, [])
             if not queue:
-                survey.forget(self._session, self._name)
+                try:
+                    survey.forget(self._session, self._name)
+                except Failure as failure:
+                    if failure.code != ExitCode.COMPARE_FAILED:
+                        raise
+                    continue  # Another host is adding or removing the set at the same time.
             if all(candidate.node != self._node for candidate in queue):
                 return

@@ -69,5 +69,14 @@ def is_up(plan: Plan, text: str) -> bool:
     """Return whether the elected unit is active on this host, and so is each of the set's addresses
     whose IP address occurs in `text`."""
     addresses = [name for name in plan.names if ip_of(name)]
-    mentioned = [address for address in addresses if ip_of(address) in text]
+    mentioned = [address for address in addresses if _mentions(text, ip_of(address))]
     return all(unit.is_active for unit in query([plan.unit, *mentioned]))
+
+
+def _mentions(text: str, ip: str) -> bool:
+    """Return whether `text` contains the IP address, other than as a part of a longer one."""
+    if ":" in ip:
+        pattern = rf"(?<![\da-f:]){re.escape(ip)}(?!:?[\da-f]|::)"
+    else:  # A colon and a port can follow an IPv4 address.
+        pattern = rf"(?<![\d.]){re.escape(ip)}(?!\d)"
+    return re.search(pattern, text, re.IGNORECASE) is not None

@@ -68,6 +68,18 @@ def test_removing_the_last_copy_keeps_the_record_if_the_peer_has_just_added_a_co
     assert not host.ran("wipe-md")
 
 
+@pytest.mark.parametrize("changed", ["record", "entry"])
+def test_removing_the_last_copy_deletes_nothing_after_a_concurrent_write(host, store, changed):
+    host.arrange(ALONE)
+    host.put(KEY, disks.encode(RECORD._replace(copies=ME, current=ME)))
+    host.put(ENTRY, ON_DEMAND)
+    writes = {"record": (KEY, disks.encode(RECORD)), "entry": (ENTRY, AT_START)}
+    with pytest.raises(Failure, match="has just changed") as raised:
+        choosing.remove(store, lambda _: host.put(*writes[changed]))
+    assert {KEY, ENTRY} <= host.items.keys()
+    assert "enable --now raftd-replica@shop" in raised.value.__notes__[0]
+
+
 @pytest.mark.parametrize("kind", FOREIGN_RECORDS)
 def test_the_handler_of_a_replaced_copy_does_not_change_the_record(host, kind):
     host.arrange(FROZEN)
