@@ -26,7 +26,7 @@ kv delete b; kv delete none; kv get a; kv get a --stale; kv get none; kv range; 
 kv put --ttl 1h e 1; kv history a --patch; kv history e; kv revert a --to {revision}
 kv txn --if-value c new --get c --put f 1; kv txn --if-absent c --else-get c; kv delete f --prefix
 state --at {revision}; state --at 999999; log show {revision}; log show 999999; log tail; log info
-snapshot take; snapshot list
+snapshot take; snapshot list; log verify
 snapshot save backup; snapshot inspect backup; snapshot inspect none
 status; status --check; members; leader; leader transfer node1; leader transfer none
 members remove node1; members remove none; reseed; undrain; --socket none status
@@ -61,6 +61,10 @@ MUTES = """
 mute job-failed ended --for 1h; mute disk-low; mute; mute no-tolerance; unmute disk-low node1
 """
 UNMUTES = "unmute disk-low; unmute job-failed ended"
+EXTRA_RUNS = """
+once late --every 1h --overdue 3h; jobs late; jobs late --rerun
+jobs ended --rerun; once ended --every 1h --overdue 3h
+"""
 DISK = {
     "id": "1",
     "secret": "s",
@@ -168,6 +172,7 @@ def hosts():
         run(MUTES)
         report_metrics()
         run(UNMUTES)
+        run(EXTRA_RUNS)
 
 
 def address(stack):
