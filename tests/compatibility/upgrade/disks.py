@@ -4,12 +4,13 @@ The copy on node1 is the only current one, and is resynchronizing the copy on no
 the disk also has a stable device name, a bad block and a service that uses it.
 """
 
-from tests.compatibility.upgrade.releases import V0_4_0, V0_5_0, V0_6_0, run_python
+from tests.compatibility.upgrade.releases import V0_4_0, V0_5_0, V0_6_0, V0_7_0, run_python
 
 _PREPARE = {
     V0_4_0: "from raftctl.disk import copy, store; clock = ()",
     V0_5_0: "from raftd.ha.disk import copy, store; clock = (copy.Clock(),)",
     V0_6_0: "from raftd.ha.disk import copy, store; clock = (copy.Clock(),)",
+    V0_7_0: "from raftd.ha.disk import copy, store; clock = (copy.Clock(),)",
 }
 _ADD = """
 import sys

@@ -21,6 +21,7 @@ from tests.compatibility.upgrade.releases import (
     V0_4_0,
     V0_5_0,
     V0_6_0,
+    V0_7_0,
     python,
     run_python,
 )
@@ -44,6 +45,7 @@ from raftctl.fence.keeper import TURN_S, WatchdogFeeder
 """,
     V0_5_0: _IMPORTS_SINCE_0_5,
     V0_6_0: _IMPORTS_SINCE_0_5,
+    V0_7_0: _IMPORTS_SINCE_0_5,
     CURRENT: _IMPORTS_SINCE_0_5,
 }
 _DAEMON = """

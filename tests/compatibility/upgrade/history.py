@@ -21,7 +21,8 @@ V0_3_0 = "d46ed30"
 V0_4_0 = "b5189a5"
 V0_5_0 = "1f094ba"
 V0_6_0 = "e81772d"
-PREVIOUS = V0_6_0
+V0_7_0 = "4023c1b"
+PREVIOUS = V0_7_0
 """The latest release, from which most users will upgrade."""
 REQUIRED = "RAFTD_TESTS_REQUIRED"
 GIT_DIRECTORY = REPOSITORY / ".git"

@@ -22,6 +22,7 @@ from tests.compatibility.upgrade.history import (
     V0_4_0,
     V0_5_0,
     V0_6_0,
+    V0_7_0,
 )
 from tests.support.paths import REPOSITORY
 from tests.support.waiting import wait_until
@@ -35,6 +36,7 @@ LEVELS = {
     V0_4_0: 4,
     V0_5_0: 4,
     V0_6_0: 4,
+    V0_7_0: 4,
     CURRENT: features.SUPPORTED,
 }
 """The feature level that each supports."""

@@ -12,7 +12,7 @@ import time
 import tomllib
 from base64 import b64decode, b64encode
 
-from tests.compatibility.upgrade import disks, health, maintenance, passwords, site
+from tests.compatibility.upgrade import disks, health, maintenance, passwords, site, standbys
 from tests.compatibility.upgrade.agents import Agents
 from tests.compatibility.upgrade.elections import despite_elections
 from tests.compatibility.upgrade.fencing import Fencing
@@ -25,6 +25,7 @@ from tests.compatibility.upgrade.releases import (
     V0_4_0,
     V0_5_0,
     V0_6_0,
+    V0_7_0,
     install,
     raftctl,
     run,
@@ -253,6 +254,24 @@ def holding(release, cluster, random):
     return {"keys": keys, "muted_at_ms": muted_at_ms}
 
 
+def preflighting(release, cluster, random):
+    """Three hosts whose processes are all killed while node1 runs a service. Its preflight command
+    has failed on node3, and the last run of a job was an extra run. hosts.tar has /run and /etc of
+    each host, including a settings file and a storage helper of web.service on node1."""
+    first = cluster.start()["node1"]
+    wait_for_level(release, first)
+    with Agents(cluster, settings=standbys.SETTINGS) as agents:
+        standbys.start_with_failed_preflight(release, agents, cluster)
+        standbys.run_job_twice(release, first)
+        write(release, first, random)
+        wait_for_check(release, first)
+        keys = keys_of(first)
+        cluster.kill_all()
+    standbys.add_files(release, first)
+    _archive_hosts(cluster)
+    return {"keys": keys}
+
+
 def _archive_hosts(cluster):
     with tarfile.open(cluster.directory / "hosts.tar", "w") as archive:
         for node, top in itertools.product(cluster, ("run", "etc")):
@@ -266,6 +285,28 @@ def replicating(release, cluster, random):
     disks.add(release, node, cluster.directory)
     keys = keys_of(node)
     node.stop()
+    return {"keys": keys}
+
+
+def repaired(release, cluster, random):
+    """One node that has repaired a corrupt entry of its log while it was running. There is also a
+    stale backup, which was saved from the state of the stopped node."""
+    node = cluster["node1"]
+    _live(release, cluster, random, checks=True, stop=False)
+    value = b"x" * 500
+    with node.client() as client:
+        call(client, "KV.Put", key=b"corrupt", value=value)
+    segment = min((node.data / "wal").glob("*.seg"))
+    with segment.open("r+b") as file:
+        file.seek(file.read().index(value))
+        file.write(b"y")
+    run(release, node, "raftctl", "log", "verify", status=1)
+    node.wait_for_log("repaired corrupt data")
+    write(release, node, random)
+    keys = keys_of(node)
+    node.stop()
+    backup = cluster.directory / "backup"
+    run(release, node, "raftd", "recover", node.data, "--to", backup, "--stale")
     return {"keys": keys}
 
 
@@ -327,14 +368,16 @@ def _live(release, cluster, random, *, checks, stop=True):
 SCENARIOS = {
     f"{release}-{scenario.__name__}": (release, size, scenario)
     for size, scenario, releases in (
-        (3, uneven, (V0_1_0A, V0_1_0B, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0)),
-        (1, restored, (V0_1_0A, V0_1_0B, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0)),
-        (1, young, (V0_1_0A, V0_1_0B, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0)),
-        (3, joined, (V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0)),
-        (3, serving, (V0_3_0, V0_4_0, V0_5_0, V0_6_0)),
-        (1, replicating, (V0_4_0, V0_5_0, V0_6_0)),
-        (3, checking, (V0_5_0, V0_6_0)),
-        (3, holding, (V0_6_0,)),
+        (3, uneven, (V0_1_0A, V0_1_0B, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_7_0)),
+        (1, restored, (V0_1_0A, V0_1_0B, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_7_0)),
+        (1, young, (V0_1_0A, V0_1_0B, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_7_0)),
+        (3, joined, (V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_7_0)),
+        (3, serving, (V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_7_0)),
+        (1, replicating, (V0_4_0, V0_5_0, V0_6_0, V0_7_0)),
+        (3, checking, (V0_5_0, V0_6_0, V0_7_0)),
+        (3, holding, (V0_6_0, V0_7_0)),
+        (3, preflighting, (V0_7_0,)),
+        (1, repaired, (V0_7_0,)),
         (3, skipped, (V0_1_0B,)),
         (1, refused, (V0_1_0B,)),
         (1, returned, (V0_1_0A,)),

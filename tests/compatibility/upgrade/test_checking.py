@@ -16,14 +16,14 @@ from raftd.ha.local.check import Check
 from raftd.ha.local.notifications import START, Notifications
 from raftd.ha.provision.own_files import OwnFiles
 from raftd.workloads import agents, keys
-from tests.compatibility.upgrade.releases import V0_5_0, V0_6_0
+from tests.compatibility.upgrade.releases import V0_5_0, V0_6_0, V0_7_0
 from tests.compatibility.upgrade.stored import unpack_with_hosts, upgraded
 
 UNIT = "app.service"
 NOTIFY_FAILURE = "the notify command failed for start (status 1)"
 
 
-@pytest.fixture(params=[V0_5_0, V0_6_0])
+@pytest.fixture(params=[V0_5_0, V0_6_0, V0_7_0])
 def expected(request, tmp_path):
     return unpack_with_hosts(f"{request.param}-checking", tmp_path)
 

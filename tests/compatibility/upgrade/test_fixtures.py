@@ -19,6 +19,7 @@ from raftd.state_machine.kv import commands, queries
 from raftd.state_machine.replay import replay
 from raftd.state_machine.sqlite import SqliteState
 from raftd.state_machine.state_hash import context_of
+from raftd.storage import backup
 from raftd.storage.disk import Disk, DiskFull, StorageFailed
 from tests.compatibility.upgrade.releases import (
     V0_1_0A,
@@ -28,6 +29,7 @@ from tests.compatibility.upgrade.releases import (
     V0_4_0,
     V0_5_0,
     V0_6_0,
+    V0_7_0,
 )
 from tests.compatibility.upgrade.scenarios import SCENARIOS
 from tests.compatibility.upgrade.stored import content, keys_in, unpack, upgraded
@@ -79,16 +81,29 @@ async def test_the_incomplete_history_of_0_1_0a_is_reported_as_trimmed(autojump_
         assert (entry.node, entry.what) == ("node1", "put last, 3 bytes")
 
 
-@pytest.mark.parametrize("release", [V0_1_0A, V0_1_0B, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0])
+def restored_keys(directory):
+    """Restore the backup of an unpacked fixture, and return the keys of the new node."""
+    config = directory / "new.toml"
+    members = '[members]\nnew = "tcp://127.0.0.1:1"\n'
+    config.write_text(f'data_dir = "{directory}/new"\nallow_plaintext = true\n{members}')
+    raftd("restore", directory / "backup", "--config", config, "--members", "new=tcp://127.0.0.1:1")
+    (snapshot,) = (directory / "new" / "snapshots").glob("*.snap")
+    return keys_in(snapshot)
+
+
+@pytest.mark.parametrize(
+    "release", [V0_1_0A, V0_1_0B, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_7_0]
+)
 def test_a_backup_is_restored(tmp_path, release):
     expected = unpack(f"{release}-uneven", tmp_path)
-    config = tmp_path / "new.toml"
-    members = '[members]\nnew = "tcp://127.0.0.1:1"\n'
-    config.write_text(f'data_dir = "{tmp_path}/new"\nallow_plaintext = true\n{members}')
-    raftd("restore", tmp_path / "backup", "--config", config, "--members", "new=tcp://127.0.0.1:1")
-    (snapshot,) = (tmp_path / "new" / "snapshots").glob("*.snap")
     leased = b"leased".hex()  # a restore ends all leases
-    assert keys_in(snapshot) == [row for row in expected["backup"] if row[0] != leased]
+    assert restored_keys(tmp_path) == [row for row in expected["backup"] if row[0] != leased]
+
+
+def test_a_stale_backup_is_recognized_and_restored(tmp_path):
+    expected = unpack(f"{V0_7_0}-repaired", tmp_path)
+    assert backup.verify(tmp_path / "backup").is_marked_stale
+    assert restored_keys(tmp_path) == expected["keys"]
 
 
 @pytest.mark.parametrize("name", [case(name) for name in SCENARIOS])

@@ -1,4 +1,4 @@
-"""Mutes, check histories, durable settings and remote holds, as 0.6.0 left them.
+"""Mutes, check histories, durable settings and remote holds, as 0.6.0 and later left them.
 
 `holding` in scenarios.py describes the fixture.
 """
@@ -17,16 +17,22 @@ from raftd.ha.local.files import Files
 from raftd.workloads import agents, keys, mutes
 from tests.compatibility.upgrade.agents import TTL_S
 from tests.compatibility.upgrade.health import CHECK
-from tests.compatibility.upgrade.releases import V0_6_0
+from tests.compatibility.upgrade.releases import V0_6_0, V0_7_0
 from tests.compatibility.upgrade.stored import unpack_with_hosts, upgraded
 
 UNIT = "app.service"
 HOUR_MS = 3_600_000
+VERSIONS = {V0_6_0: "0.6.0", V0_7_0: "0.7.0"}
+
+
+@pytest.fixture(params=VERSIONS)
+def release(request):
+    return request.param
 
 
 @pytest.fixture(autouse=True)
-def expected(tmp_path):
-    return unpack_with_hosts(f"{V0_6_0}-holding", tmp_path)
+def expected(release, tmp_path):
+    return unpack_with_hosts(f"{release}-holding", tmp_path)
 
 
 def files_of(directory, node):
@@ -66,7 +72,7 @@ def test_a_new_standby_waits_for_the_holder_after_a_restore(tmp_path):
 
 
 @pytest.mark.long
-async def test_the_mutes_and_the_report_are_understood(autojump_clock, tmp_path, expected):
+async def test_the_mutes_and_the_report_are_understood(autojump_clock, tmp_path, release, expected):
     failed_host = files_of(tmp_path, "node1")
     report_key = keys.report_of(UNIT, failed_host.load_lease().lease)
     async with upgraded(tmp_path, expected["members"]) as cluster:
@@ -85,5 +91,5 @@ async def test_the_mutes_and_the_report_are_understood(autojump_clock, tmp_path,
     assert temporary.has_expired(expected["muted_at_ms"] + 25 * HOUR_MS)
 
     report = agents.decode(report_item.value)
-    assert report.version == "0.6.0"
+    assert report.version == VERSIONS[release]
     assert report.missed_grace

@@ -6,11 +6,11 @@ from raftd.api.base.access import DAEMON
 from raftd.api.kv.store import Store
 from raftd.ha.disk import copy
 from raftd.workloads import disk_users, disks, keys
-from tests.compatibility.upgrade.releases import V0_4_0, V0_5_0, V0_6_0
+from tests.compatibility.upgrade.releases import V0_4_0, V0_5_0, V0_6_0, V0_7_0
 from tests.compatibility.upgrade.stored import unpack, upgraded
 
 
-@pytest.mark.parametrize("release", [V0_4_0, V0_5_0, V0_6_0])
+@pytest.mark.parametrize("release", [V0_4_0, V0_5_0, V0_6_0, V0_7_0])
 async def test_the_stored_records_still_identify_the_current_and_the_stale_copy(
     autojump_clock, tmp_path, release
 ):
@@ -34,7 +34,7 @@ async def test_the_stored_records_still_identify_the_current_and_the_stale_copy(
     assert disk.describe("node2") == "is stale (resync: 40 %)"
 
 
-@pytest.mark.parametrize("release", [V0_4_0, V0_5_0, V0_6_0])
+@pytest.mark.parametrize("release", [V0_4_0, V0_5_0, V0_6_0, V0_7_0])
 def test_the_settings_of_a_copy_are_understood(tmp_path, monkeypatch, release):
     unpack(f"{release}-replicating", tmp_path)
     monkeypatch.setattr(copy, "SAVED", str(tmp_path))

@@ -22,7 +22,7 @@ from raftd.workloads import agents, keys, preferences
 from raftd.workloads.status import Status
 from tests.compatibility.upgrade import passwords
 from tests.compatibility.upgrade.agents import TTL_S
-from tests.compatibility.upgrade.releases import V0_3_0, V0_4_0, V0_5_0, V0_6_0, marked_long
+from tests.compatibility.upgrade.releases import V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_7_0, marked_long
 from tests.compatibility.upgrade.stored import unpack_with_hosts, upgraded
 from tests.raftd.node.cluster import NOON
 
@@ -30,7 +30,7 @@ UNIT = "app.service"
 CALL_S = 10
 
 
-@pytest.fixture(params=[V0_3_0, V0_4_0, *marked_long(V0_5_0, V0_6_0)])
+@pytest.fixture(params=[V0_3_0, *marked_long(V0_4_0, V0_5_0, V0_6_0), V0_7_0])
 def expected(request, tmp_path):
     return unpack_with_hosts(f"{request.param}-serving", tmp_path)
 
