@@ -10,7 +10,7 @@ import sys
 from importlib import import_module, invalidate_caches
 from pathlib import Path
 
-AT_STARTUP = {"cli", "completion", "options", "drop_in", "display"}
+AT_STARTUP = {"cli", "completion", "options", "drop_in", "display", "Preflight"}
 """Imports in these modules, or of these modules, precede anything that a command waits for."""
 IN_SHORT_COMMANDS = {"as_text", "existing", "failback", "pages", "Steps"}
 """Only `metrics`, `status`, `units show`, `kv range` and `kv delete` import these names."""

@@ -1,28 +1,23 @@
-"""`raftctl snapshot save` between this release and earlier ones, with and without a quorum."""
+"""`raftctl snapshot save` between this release and the previous one, with and without a quorum."""
 
 import json
 
 import pytest
 
+from tests.compatibility.upgrade.history import PREVIOUS
 from tests.compatibility.upgrade.releases import (
     CURRENT,
-    V0_3_0,
-    V0_4_0,
-    V0_5_0,
-    V0_6_0,
     attempt,
-    marked_long,
     raftctl,
 )
 from tests.compatibility.upgrade.scenarios import cluster_of
 from tests.support.waiting import wait_until
 
 
-@pytest.mark.parametrize("earlier", [V0_3_0, *marked_long(V0_4_0, V0_5_0), V0_6_0])
 @pytest.mark.parametrize("old_part", ["command", "daemon"])
-def test_save_works_across_releases(earlier, old_part, tmp_path):
-    command = earlier if old_part == "command" else CURRENT
-    daemon = earlier if old_part == "daemon" else CURRENT
+def test_save_works_across_releases(old_part, tmp_path):
+    command = PREVIOUS if old_part == "command" else CURRENT
+    daemon = PREVIOUS if old_part == "daemon" else CURRENT
     with cluster_of(daemon, 2).start() as cluster:
         node, file = cluster["node1"], tmp_path / "backup"
 

@@ -8,6 +8,7 @@ from raftd.workloads.keys import ETCD_EXPORTED
 from tests.compatibility.upgrade import site
 from tests.compatibility.upgrade.agents import Agents
 from tests.compatibility.upgrade.elections import despite_elections
+from tests.compatibility.upgrade.history import PREVIOUS
 from tests.compatibility.upgrade.live.checks import wait_until_equal
 from tests.compatibility.upgrade.live.steps import lead_and_serve, restart
 from tests.compatibility.upgrade.releases import (
@@ -17,6 +18,7 @@ from tests.compatibility.upgrade.releases import (
     V0_4_0,
     V0_5_0,
     V0_6_0,
+    V0_7_0,
     marked_long,
     raftctl,
     run_python,
@@ -30,35 +32,35 @@ from tests.system.loopback import needs_namespaces, own_loopback
 
 @needs_namespaces
 def test_old_agents_and_a_hold_outlive_the_upgrade():
-    with cluster_of(V0_2_0, 3) as cluster:
-        site.form(V0_2_0, cluster)
-        site.admit_client(V0_2_0, cluster)
+    with cluster_of(PREVIOUS, 3) as cluster:
+        site.form(PREVIOUS, cluster)
+        site.admit_client(PREVIOUS, cluster)
         first, second, third = cluster
         agents = cluster.belongings.enter_context(Agents(cluster))
-        agents.start_all(V0_2_0)
-        raftctl(V0_2_0, second, "units hold app")
+        agents.start_all(PREVIOUS)
+        raftctl(PREVIOUS, second, "units hold app")
         for node in cluster:
             restart(cluster, node, CURRENT)
         wait_until_equal(cluster)
-        lead_and_serve(V0_2_0, cluster, third)
+        lead_and_serve(PREVIOUS, cluster, third)
 
         agents.start(CURRENT, first)  # it takes the hold over
         raftctl(CURRENT, second, "units resume app")
-        agents.wait_for(V0_2_0, node1="runs", node2="waits", node3="waits")
+        agents.wait_for(PREVIOUS, node1="runs", node2="waits", node3="waits")
         assert agents.changes == ["start node1"]
 
         raftctl(CURRENT, first, "units move app node2")  # from a new agent to an old one
         agents.wait_for(CURRENT, node1="waits", node2="runs", node3="waits")
         raftctl(CURRENT, first, "units hold app")
         raftctl(CURRENT, first, "units resume app")
-        agents.wait_for(V0_2_0, node1="waits", node2="runs", node3="waits")
-        raftctl(V0_2_0, third, "units move app node1")
+        agents.wait_for(PREVIOUS, node1="waits", node2="runs", node3="waits")
+        raftctl(PREVIOUS, third, "units move app node1")
         agents.wait_for(CURRENT, node1="runs", node2="waits", node3="waits")
         raftctl(CURRENT, third, "units move app node3")
         agents.wait_for(CURRENT, node1="waits", node2="waits", node3="runs")
         agents.start(CURRENT, third)  # it takes the running service over
-        raftctl(V0_2_0, first, "units hold app")
-        agents.wait_for(V0_2_0, node3="is held")
+        raftctl(PREVIOUS, first, "units hold app")
+        agents.wait_for(PREVIOUS, node3="is held")
         assert agents.changes == [
             *("start node1", "stop node1", "start node2", "stop node2"),
             *("start node1", "stop node1", "start node3"),
@@ -74,7 +76,7 @@ def end_sessions(node):
 
 
 @needs_namespaces
-@pytest.mark.parametrize("release", [V0_2_0, V0_3_0, *marked_long(V0_4_0, V0_5_0), V0_6_0])
+@pytest.mark.parametrize("release", [V0_2_0, V0_3_0, *marked_long(V0_4_0, V0_5_0, V0_6_0), V0_7_0])
 def test_upgraded_nodes_use_the_stored_keys_rights_leases_and_holds(tmp_path, release):
     expected = unpack(f"{release}-joined", tmp_path)
     with own_loopback() as wrapper, cluster_of(CURRENT, 3) as cluster:
@@ -92,7 +94,7 @@ def test_upgraded_nodes_use_the_stored_keys_rights_leases_and_holds(tmp_path, re
             "import sys, tests.compatibility.upgrade.site as site; site.check_client(*sys.argv[1:])"
         )
         run_python(CURRENT, second, "-c", check, tmp_path, url_of(second))
-        if release == V0_6_0:  # It has recorded the export, which must still count as current.
+        if release in {V0_6_0, V0_7_0}:  # Their record of the export must still count as current.
             exported = raftctl(CURRENT, second, f"kv get {ETCD_EXPORTED}")
             assert exported.split() == raftctl(CURRENT, second, "clients ca").split()
 

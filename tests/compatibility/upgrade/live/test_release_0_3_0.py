@@ -2,23 +2,18 @@
 
 import json
 
-import pytest
-
 from tests.compatibility.upgrade import passwords, site
 from tests.compatibility.upgrade.agents import TTL_S, Agents
 from tests.compatibility.upgrade.elections import despite_elections
 from tests.compatibility.upgrade.fencing import Fencing, now
+from tests.compatibility.upgrade.history import PREVIOUS
 from tests.compatibility.upgrade.live.checks import wait_until_equal
 from tests.compatibility.upgrade.live.steps import lead_and_serve, restart, transfer_leadership
 from tests.compatibility.upgrade.releases import (
     CURRENT,
     NOT_NOW,
     V0_3_0,
-    V0_4_0,
-    V0_5_0,
-    V0_6_0,
     attempt,
-    marked_long,
     raftctl,
 )
 from tests.compatibility.upgrade.scenarios import cluster_of, wait_for_level
@@ -27,12 +22,12 @@ from tests.system.loopback import needs_namespaces
 
 
 def test_passwords_and_tokens_work_during_and_after_the_upgrade():
-    with cluster_of(V0_3_0, 3, etcd={"allow_no_certificate": True}) as cluster:
-        site.form(V0_3_0, cluster)
-        site.admit_client(V0_3_0, cluster)
+    with cluster_of(PREVIOUS, 3, etcd={"allow_no_certificate": True}) as cluster:
+        site.form(PREVIOUS, cluster)
+        site.admit_client(PREVIOUS, cluster)
         first, second, third = cluster
-        wait_for_level(V0_3_0, first)
-        tokens = [passwords.admit(V0_3_0, first)]
+        wait_for_level(PREVIOUS, first)
+        tokens = [passwords.admit(PREVIOUS, first)]
 
         def check_tokens():
             for node in cluster:
@@ -42,22 +37,22 @@ def test_passwords_and_tokens_work_during_and_after_the_upgrade():
         for node in cluster:
             restart(cluster, node, CURRENT)  # Now it knows the tokens only from the store.
             check_tokens()
-            transfer_leadership(V0_3_0, node)
+            transfer_leadership(PREVIOUS, node)
             tokens.append(passwords.log_in(node))
             check_tokens()
         wait_until_equal(cluster)
         tokens.append(passwords.log_in(second))
         check_tokens()
-        lead_and_serve(V0_3_0, cluster, first)
+        lead_and_serve(PREVIOUS, cluster, first)
 
         with passwords.client(third) as stranger:
             outcome = stranger.outcome("Authenticate", name=passwords.NAME, password="another")
             assert outcome == passwords.WRONG_PASSWORD
-        raftctl(V0_3_0, first, f"clients add {passwords.NAME} --password", text="another")
+        raftctl(PREVIOUS, first, f"clients add {passwords.NAME} --password", text="another")
         with passwords.client(first, tokens[0]) as login:
             wait_until(
                 lambda: login.outcome("Range", key=b"/login/first") == passwords.INVALID_TOKEN,
-                "the new password revokes the token of 0.3.0",
+                "the new password revokes the token of the previous release",
             )
 
 
@@ -85,9 +80,9 @@ def preference(release, node):
     return json.loads(raftctl(release, node, "-o json units"))["preference"]
 
 
-def wait_for_renewal(earlier, fencing, holder):
+def wait_for_renewal(fencing, holder):
     """Wait until the holder's agent has moved its deadline. The set must stay fenced meanwhile."""
-    longest_s = TTL_S if earlier == V0_3_0 else TTL_S + 10  # A direct lease gets a grace period.
+    longest_s = TTL_S + 10  # A direct lease gets a grace period.
 
     def deadline():
         found = fencing.deadline(holder)
@@ -100,71 +95,69 @@ def wait_for_renewal(earlier, fencing, holder):
     fencing.wait_for_feed(holder)
 
 
-def start_fenced_set(earlier, cluster):
-    """Start the watchdog daemons and agents of a release. node1 runs the service."""
+def start_fenced_set(cluster):
+    """Start the watchdog daemons and agents of the previous release. node1 runs the service."""
     agents = cluster.belongings.enter_context(Agents(cluster, fenced=True))
     fencing = cluster.belongings.enter_context(Fencing(cluster))
     for node in cluster:
-        fencing.start(earlier, node)
-    agents.start_all(earlier)
+        fencing.start(PREVIOUS, node)
+    agents.start_all(PREVIOUS)
     return agents, fencing
 
 
 @needs_namespaces
-@pytest.mark.parametrize("earlier", [*marked_long(V0_3_0, V0_4_0, V0_5_0), V0_6_0])
-def test_new_agents_take_over_a_fenced_set_without_a_restart(earlier):
-    with cluster_of(earlier, 3).start() as cluster:
+def test_new_agents_take_over_a_fenced_set_without_a_restart():
+    with cluster_of(PREVIOUS, 3).start() as cluster:
         first, _, third = cluster
-        agents, fencing = start_fenced_set(earlier, cluster)
+        agents, fencing = start_fenced_set(cluster)
         queue = records(first, "raftd/units/")
         for node in cluster:
             restart(cluster, node, CURRENT)
         wait_until_equal(cluster)
-        wait_for_renewal(earlier, fencing, first)  # The old agent works with the new node.
+        wait_for_renewal(fencing, first)  # The old agent works with the new node.
 
         for node in cluster:
             agents.start(CURRENT, node)
-        wait_for_renewal(earlier, fencing, first)  # The old watchdog daemon serves the new agent.
+        wait_for_renewal(fencing, first)  # The old watchdog daemon serves the new agent.
         fencing.start(CURRENT, first)
-        wait_for_renewal(earlier, fencing, first)
+        wait_for_renewal(fencing, first)
 
-        agents.wait_for(earlier, node1="runs", node2="waits", node3="waits")
+        agents.wait_for(PREVIOUS, node1="runs", node2="waits", node3="waits")
         assert agents.changes == ["start node1"]
         assert records(first, "raftd/units/") == queue, "an agent has not kept its lease"
         reports = [json.loads(each) for each in records(first, "raftd/agents/").values()]
         assert [each["fence"] for each in reports] == ["on"] * 3
 
-        raftctl(earlier, first, "units move app node3")
+        raftctl(PREVIOUS, first, "units move app node3")
         agents.wait_for(CURRENT, node1="waits", node2="waits", node3="runs")
-        wait_for_renewal(earlier, fencing, third)
+        wait_for_renewal(fencing, third)
         assert fencing.deadline(first) is None
         assert agents.changes == ["start node1", "stop node1", "start node3"]
 
 
 @needs_namespaces
-@pytest.mark.parametrize("earlier", [*marked_long(V0_3_0, V0_4_0, V0_5_0), V0_6_0])
-def test_old_and_new_agents_follow_the_same_preference(earlier):
-    with cluster_of(earlier, 3).start() as cluster:
+def test_old_and_new_agents_follow_the_same_preference():
+    with cluster_of(PREVIOUS, 3).start() as cluster:
         first, second, third = cluster
-        agents, fencing = start_fenced_set(earlier, cluster)
-        raftctl(earlier, first, "units prefer app node1 node3 --return-after 1s")
+        agents, fencing = start_fenced_set(cluster)
+        raftctl(PREVIOUS, first, "units prefer app node1 node3 --return-after 1s")
         for node in cluster:
             restart(cluster, node, CURRENT)
         wait_until_equal(cluster)
         agents.start(CURRENT, first)
         stored = {"nodes": ["node1", "node3"], "return_after_ms": 1000, "suspended": False}
-        assert preference(CURRENT, second) == preference(earlier, second) == stored
+        assert preference(CURRENT, second) == preference(PREVIOUS, second) == stored
         assert agents.changes == ["start node1"]
 
         # node2 is next in the queue, but the old agent on node3 is preferred.
         raftctl(CURRENT, second, "drain node1", repeat_on=NOT_NOW)
         agents.wait_for(CURRENT, node3="runs")
-        wait_for_renewal(earlier, fencing, third)
+        wait_for_renewal(fencing, third)
         raftctl(CURRENT, second, "undrain node1")  # The new agent asks the old one for the set.
-        agents.wait_for(earlier, node1="runs", node2="waits", node3="waits")
+        agents.wait_for(PREVIOUS, node1="runs", node2="waits", node3="waits")
 
         raftctl(CURRENT, second, "units prefer app node3 --return-after 1s")  # And the reverse.
-        agents.wait_for(earlier, node1="waits", node2="waits", node3="runs")
+        agents.wait_for(PREVIOUS, node1="waits", node2="waits", node3="runs")
         assert agents.changes == [
             *("start node1", "stop node1", "start node3", "stop node3"),
             *("start node1", "stop node1", "start node3"),

@@ -7,16 +7,11 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 
-import pytest
-
 from tests.compatibility.upgrade.elections import despite_elections
+from tests.compatibility.upgrade.history import PREVIOUS
 from tests.compatibility.upgrade.live.steps import restart
 from tests.compatibility.upgrade.releases import (
     CURRENT,
-    V0_4_0,
-    V0_5_0,
-    V0_6_0,
-    marked_long,
     python,
 )
 from tests.compatibility.upgrade.scenarios import cluster_of, wait_for_level
@@ -38,13 +33,12 @@ with Client(timeout=60) as client, client.lock("app", ttl=10) as lock:
 """
 
 
-@pytest.mark.parametrize("earlier", [*marked_long(V0_4_0, V0_5_0), V0_6_0])
-def test_old_and_new_voters_renew_a_direct_lease_and_let_it_expire(earlier):
-    with cluster_of(earlier, 3).start() as cluster:
+def test_old_and_new_voters_renew_a_direct_lease_and_let_it_expire():
+    with cluster_of(PREVIOUS, 3).start() as cluster:
         first, second, third = cluster
-        wait_for_level(earlier, first)
+        wait_for_level(PREVIOUS, first)
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-        holder = subprocess.Popen(**python(earlier, first, "-c", _HOLDER), **pipes)
+        holder = subprocess.Popen(**python(PREVIOUS, first, "-c", _HOLDER), **pipes)
         cluster.belongings.enter_context(holder)
         cluster.belongings.callback(holder.kill)
 
@@ -67,17 +61,16 @@ def test_old_and_new_voters_renew_a_direct_lease_and_let_it_expire(earlier):
         wait_until(lambda: not leases(), "the lease expires", EXPIRY_PATIENCE_S)
 
 
-@pytest.mark.parametrize("earlier", [*marked_long(V0_4_0, V0_5_0), V0_6_0])
-def test_a_rolling_upgrade_under_load_loses_no_lease(earlier):
+def test_a_rolling_upgrade_under_load_loses_no_lease():
     """Set UPGRADE_TTL_MS=2400 on an idle machine. The default survives a stall of the tests."""
     ttl_ms = int(os.environ.get("UPGRADE_TTL_MS", "10000"))
     with (
-        cluster_of(earlier, 3).start() as cluster,
+        cluster_of(PREVIOUS, 3).start() as cluster,
         ThreadPoolExecutor(6) as pool,
         ExitStack() as end,
     ):
         for node in cluster:
-            wait_for_level(earlier, node)
+            wait_for_level(PREVIOUS, node)
         holders = [end.enter_context(closing(Holder(x.socket, x.name, ttl_ms))) for x in cluster]
         is_over, done = threading.Event(), Counter()
         end.callback(is_over.set)

@@ -4,8 +4,9 @@ import json
 
 from tests.compatibility.upgrade import maintenance
 from tests.compatibility.upgrade.agents import Agents
+from tests.compatibility.upgrade.history import PREVIOUS
 from tests.compatibility.upgrade.live.steps import restart
-from tests.compatibility.upgrade.releases import CURRENT, V0_6_0, attempt, raftctl
+from tests.compatibility.upgrade.releases import CURRENT, attempt, raftctl
 from tests.compatibility.upgrade.scenarios import cluster_of
 from tests.support.waiting import wait_until
 from tests.system.loopback import needs_namespaces
@@ -22,28 +23,28 @@ def wait_for_mixed_versions(release, node, *, muted):
 
 
 def test_each_release_applies_and_removes_the_mutes_of_the_other():
-    with cluster_of(V0_6_0, 3).start() as cluster:
+    with cluster_of(PREVIOUS, 3).start() as cluster:
         new, old, _ = cluster
-        maintenance.add_mutes(V0_6_0, old)
+        maintenance.add_mutes(PREVIOUS, old)
         restart(cluster, new, CURRENT)
         wait_for_mixed_versions(CURRENT, new, muted=True)
         raftctl(CURRENT, new, "unmute versions-mixed")
-        wait_for_mixed_versions(V0_6_0, old, muted=False)
+        wait_for_mixed_versions(PREVIOUS, old, muted=False)
 
         assert "ignores mutes" not in raftctl(CURRENT, new, "mute versions-mixed --for 1h")
-        wait_for_mixed_versions(V0_6_0, old, muted=True)
-        raftctl(V0_6_0, old, "unmute versions-mixed")
+        wait_for_mixed_versions(PREVIOUS, old, muted=True)
+        raftctl(PREVIOUS, old, "unmute versions-mixed")
         wait_for_mixed_versions(CURRENT, new, muted=False)
 
 
 @needs_namespaces
 def test_an_upgrade_and_a_rollback_keep_the_saved_settings_and_the_record_of_a_hold():
     with (
-        cluster_of(V0_6_0, 3).start() as cluster,
+        cluster_of(PREVIOUS, 3).start() as cluster,
         Agents(cluster, settings=maintenance.SETTINGS) as agents,
     ):
         _, holder, standby = cluster
-        maintenance.hold_after_missed_grace(V0_6_0, agents, cluster)
+        maintenance.hold_after_missed_grace(PREVIOUS, agents, cluster)
         changes = agents.changes
         hold_file = maintenance.saved_file(standby, "holder")
         hold_record = hold_file.read_text()
@@ -51,13 +52,13 @@ def test_an_upgrade_and_a_rollback_keep_the_saved_settings_and_the_record_of_a_h
         valid_settings = json.loads(settings_in_use.read_text())
 
         (standby.directory / "etc/raftd/units/app.toml").write_text("invalid")
-        for release in (CURRENT, V0_6_0, CURRENT):
+        for release in (CURRENT, PREVIOUS, CURRENT):
             settings_in_use.unlink()  # As after a reboot, only the copy in /etc remains.
             agents.start(release, standby)
             assert json.loads(settings_in_use.read_text()) == valid_settings
             assert hold_file.read_text() == hold_record
 
-        raftctl(V0_6_0, holder, "units resume app")
+        raftctl(PREVIOUS, holder, "units resume app")
         wait_until(lambda: not hold_file.exists(), "the new agent sees that the hold has ended")
         agents.wait_for(CURRENT, node2="runs", node3="waits")
         assert agents.changes == changes

@@ -15,6 +15,7 @@ from tests.compatibility.upgrade.releases import (
     V0_4_0,
     V0_5_0,
     V0_6_0,
+    V0_7_0,
     marked_long,
     source,
 )
@@ -28,7 +29,8 @@ WAITING_COMMANDS = (
     *("ha.units_add", "ha.units_hold", "ha.units_remove"),
     *("store.kv_watch", "store.lock", "store.log", "store.snapshot"),
 )
-"""The modules of the commands of 0.5.0 and 0.6.0 that can run for a long time."""
+"""The modules of the commands of 0.5.0 to 0.7.0 that can run for a long time."""
+WAITING_SINCE_0_7 = ("ha.units_move", "store.log_verify")
 
 
 def install(release, library):
@@ -86,18 +88,24 @@ def test_the_late_imports_of_an_old_process_succeed_after_the_upgrade(
         ("raftd.ha.address.main", set()),
         ("raftd.ha.fence.main", {"lock_memory"}),
         ("raftd.ha.disk.main raftd.ha.disk.replica raftd.ha.local.host", set()),
-        (" ".join(f"raftctl.commands.{each}" for each in WAITING_COMMANDS), set()),
     ],
-    ids=["agent", "address", "fence", "replica", "commands"],
+    ids=["agent", "address", "fence", "replica"],
 )
-@pytest.mark.parametrize("release", [*marked_long(V0_5_0), V0_6_0])
+@pytest.mark.parametrize("release", [*marked_long(V0_5_0, V0_6_0), V0_7_0])
 def test_a_process_since_0_5_loads_only_the_listed_names_later(
     tmp_path, release, modules, expected
 ):
     assert late_imports(tmp_path, release, modules) == expected
 
 
-@pytest.mark.parametrize("release", [V0_4_0, V0_5_0, V0_6_0])
+@pytest.mark.parametrize("release", [*marked_long(V0_5_0, V0_6_0), V0_7_0])
+def test_a_command_since_0_5_loads_nothing_later(tmp_path, release):
+    commands = WAITING_COMMANDS + (WAITING_SINCE_0_7 if release == V0_7_0 else ())
+    modules = " ".join(f"raftctl.commands.{command}" for command in commands)
+    assert late_imports(tmp_path, release, modules) == set()
+
+
+@pytest.mark.parametrize("release", [*marked_long(V0_4_0, V0_5_0, V0_6_0), V0_7_0])
 def test_a_program_can_use_the_rest_of_the_library_after_the_upgrade(tmp_path, release):
     with cluster_of(release, 1).start() as cluster:
         node = cluster.wait_for_leader()

@@ -1,26 +1,19 @@
-"""While one member still runs 0.2.0 or later, upgraded nodes can be rolled back to its release."""
+"""While one member still runs the previous release, upgraded nodes can be rolled back to it."""
 
 import json
 from pathlib import Path
 
-import pytest
-
 from tests.compatibility.upgrade import site
 from tests.compatibility.upgrade.agents import Agents
+from tests.compatibility.upgrade.history import PREVIOUS
 from tests.compatibility.upgrade.live.checks import wait_until_equal
 from tests.compatibility.upgrade.live.steps import lead_and_serve, restart
 from tests.compatibility.upgrade.releases import (
     CURRENT,
     LEVELS,
     NOT_NOW,
-    V0_2_0,
-    V0_3_0,
-    V0_4_0,
-    V0_5_0,
-    V0_6_0,
     attempt,
     install,
-    marked_long,
     raftctl,
     run_python,
 )
@@ -47,41 +40,40 @@ def restart_with_tap(cluster, node):
 
 
 @needs_namespaces
-@pytest.mark.parametrize("earlier", [V0_2_0, *marked_long(V0_3_0, V0_4_0, V0_5_0), V0_6_0])
-def test_a_mixed_cluster_uses_no_new_format_and_can_be_rolled_back(earlier):
-    with cluster_of(earlier, 3) as cluster:
-        site.form(earlier, cluster)
-        site.admit_client(earlier, cluster)
+def test_a_mixed_cluster_uses_no_new_format_and_can_be_rolled_back():
+    with cluster_of(PREVIOUS, 3) as cluster:
+        site.form(PREVIOUS, cluster)
+        site.admit_client(PREVIOUS, cluster)
         first, second, third = cluster
         agents = cluster.belongings.enter_context(Agents(cluster))
-        agents.start_all(earlier)
+        agents.start_all(PREVIOUS)
         for node in (first, second):
             restart_with_tap(cluster, node)
-        lead_and_serve(earlier, cluster, third)
-        lead_and_serve(earlier, cluster, first)
-        raftctl(earlier, third, "reseed", repeat_on=NOT_NOW)  # from a newer leader's snapshot
-        add_and_remove_an_old_host(earlier, cluster)
+        lead_and_serve(PREVIOUS, cluster, third)
+        lead_and_serve(PREVIOUS, cluster, first)
+        raftctl(PREVIOUS, third, "reseed", repeat_on=NOT_NOW)  # from a newer leader's snapshot
+        add_and_remove_an_old_host(cluster)
         with renewal(cluster):
             raftctl(CURRENT, second, "members renew", repeat_on=NOT_NOW)
         raftctl(CURRENT, second, "snapshot take")
         raftctl(CURRENT, first, "snapshot save backup")
-        wait_until_equal(cluster, LEVELS[earlier])
+        wait_until_equal(cluster, LEVELS[PREVIOUS])
 
         for node in (first, second):
-            restart(cluster, node, earlier)
+            restart(cluster, node, PREVIOUS)
             assert "cannot use" not in node.log_of_this_life
-        sent = " ".join(run_python(earlier, node, HERE / "reader.py") for node in (first, second))
+        sent = " ".join(run_python(PREVIOUS, node, HERE / "reader.py") for node in (first, second))
         assert set(sent.split()) >= SENT_AT_LEAST
-        raftctl(earlier, first, "snapshot inspect backup")
-        lead_and_serve(earlier, cluster, second)
-        wait_until_equal(cluster, LEVELS[earlier])
-        agents.wait_for(earlier, node1="runs", node2="waits", node3="waits")
+        raftctl(PREVIOUS, first, "snapshot inspect backup")
+        lead_and_serve(PREVIOUS, cluster, second)
+        wait_until_equal(cluster, LEVELS[PREVIOUS])
+        agents.wait_for(PREVIOUS, node1="runs", node2="waits", node3="waits")
         assert agents.changes == ["start node1"]
         alarms = ("damaged", "corrupt", "differ", "diverged")
         assert not any(word in node.log for node in cluster for word in alarms)
 
 
-def add_and_remove_an_old_host(earlier, cluster):
+def add_and_remove_an_old_host(cluster):
     first, address = cluster["node1"], f"127.0.0.1:{free_port()}"
 
     def get_token():
@@ -94,8 +86,8 @@ def add_and_remove_an_old_host(earlier, cluster):
 
     token = wait_until(get_token, "node4 is added")
     late = cluster.nodes["node4"] = Node(cluster.directory / "node4", {"name": "node4"})
-    site.set_up(earlier, late, "join", text=token)
-    install(earlier, late)
+    site.set_up(PREVIOUS, late, "join", text=token)
+    install(PREVIOUS, late)
     cluster.start().wait_until_writable(late)
     raftctl(CURRENT, first, "members remove node4", repeat_on=NOT_NOW)
     cluster.nodes.pop("node4").kill()

@@ -1,4 +1,4 @@
-"""Rolling upgrades, which are possible from the second release of 0.1.0 and from later releases."""
+"""Rolling upgrades from the previous release."""
 
 import json
 import subprocess
@@ -10,20 +10,15 @@ import pytest
 from raftd.storage import document
 from tests.compatibility.upgrade import history
 from tests.compatibility.upgrade.elections import despite_elections
+from tests.compatibility.upgrade.history import PREVIOUS
 from tests.compatibility.upgrade.live.checks import context_of, has_new_level, wait_until_equal
 from tests.compatibility.upgrade.live.steps import encrypted, restart, transfer_leadership
 from tests.compatibility.upgrade.releases import (
     CURRENT,
     LEVELS,
     NOT_NOW,
-    V0_1_0B,
-    V0_2_0,
     V0_3_0,
-    V0_4_0,
-    V0_5_0,
-    V0_6_0,
     install,
-    marked_long,
     python,
     raftctl,
     run,
@@ -33,14 +28,8 @@ from tests.compatibility.upgrade.stored import content
 from tests.support.waiting import wait_until
 
 PROGRAM = Path(__file__).with_name("program.py")
-LOCK_OPTIONS = {
-    V0_1_0B: {"reserve": 1},
-    V0_3_0: {"ttl": 60},
-    V0_4_0: {"ttl": 60},
-    V0_5_0: {"ttl": 60},
-    V0_6_0: {"ttl": 60},
-}
-"""The lock must outlast a restart of its node on a slow machine. 0.1.0 has a fixed TTL."""
+LOCK_OPTIONS = {"ttl": 60}
+"""The lock must outlast a restart of its node on a slow machine."""
 
 
 def wait_for_writes(cluster, programs):
@@ -53,14 +42,13 @@ def wait_for_writes(cluster, programs):
     wait_until(lambda: all(count(n) > before[n] + 10 for n in programs), "all programs write")
 
 
-@pytest.mark.parametrize("earlier", [V0_1_0B, V0_3_0, *marked_long(V0_4_0, V0_5_0), V0_6_0])
-def test_writes_a_watch_and_a_lock_continue_during_a_rolling_upgrade(earlier):
-    with encrypted(earlier) as cluster:
+def test_writes_a_watch_and_a_lock_continue_during_a_rolling_upgrade():
+    with encrypted(PREVIOUS) as cluster:
         first, second, third = cluster
-        programs, options = {}, json.dumps(LOCK_OPTIONS[earlier])
+        programs, options = {}, json.dumps(LOCK_OPTIONS)
         for node in cluster:
             program = subprocess.Popen(
-                **python(earlier, node, PROGRAM, node.name, options), stdin=subprocess.PIPE
+                **python(PREVIOUS, node, PROGRAM, node.name, options), stdin=subprocess.PIPE
             )
             programs[node.name] = cluster.belongings.enter_context(program)
             cluster.belongings.callback(program.kill)
@@ -68,16 +56,16 @@ def test_writes_a_watch_and_a_lock_continue_during_a_rolling_upgrade(earlier):
         for node, release in (
             (first, CURRENT),
             (second, CURRENT),
-            (first, earlier),
+            (first, PREVIOUS),
             (first, CURRENT),
         ):
             restart(cluster, node, release)
             wait_for_writes(cluster, programs)
-            transfer_leadership(earlier, node)
+            transfer_leadership(PREVIOUS, node)
             wait_for_writes(cluster, programs)
-            raftctl(earlier, node, "snapshot take")
-            assert context_of(node).level <= LEVELS[earlier]
-        raftctl(earlier, third, "reseed", repeat_on=NOT_NOW)  # from a newer leader's snapshot
+            raftctl(PREVIOUS, node, "snapshot take")
+            assert context_of(node).level <= LEVELS[PREVIOUS]
+        raftctl(PREVIOUS, third, "reseed", repeat_on=NOT_NOW)  # from a newer leader's snapshot
         restart(cluster, third, CURRENT)
         wait_until(lambda: all(map(has_new_level, cluster)), "the level rises")
         wait_for_writes(cluster, programs)
@@ -89,23 +77,22 @@ def test_writes_a_watch_and_a_lock_continue_during_a_rolling_upgrade(earlier):
         assert not any(word in node.log for node in cluster for word in alarms)
 
 
-@pytest.mark.parametrize("release", [V0_1_0B, V0_2_0, V0_3_0, *marked_long(V0_4_0, V0_5_0), V0_6_0])
-def test_both_releases_compute_the_same_hashes(release):
+def test_both_releases_compute_the_same_hashes():
     """The tables are first compared when the last member has started."""
-    history.require(release)
+    history.require(PREVIOUS)
     with cluster_of(CURRENT, 3) as cluster:
         new, old, _ = cluster
-        install(release, old)
+        install(PREVIOUS, old)
         for node in (new, old):
             node.start()
         cluster.wait_for_leader()
-        write(release, new, Random(1))
-        wait_until_equal(cluster.start(), level=LEVELS[release])
-        write(release, old, Random(2))
-        wait_until_equal(cluster, level=LEVELS[release])
+        write(PREVIOUS, new, Random(1))
+        wait_until_equal(cluster.start(), level=LEVELS[PREVIOUS])
+        write(PREVIOUS, old, Random(2))
+        wait_until_equal(cluster, level=LEVELS[PREVIOUS])
 
 
-@pytest.mark.parametrize("release", [V0_1_0B, V0_2_0, V0_3_0, *marked_long(V0_4_0, V0_5_0), V0_6_0])
+@pytest.mark.parametrize("release", [V0_3_0, PREVIOUS])
 def test_the_earlier_release_refuses_the_directory_only_if_it_has_a_higher_level(release):
     history.require(release)
     with cluster_of(CURRENT, 1).start() as cluster:
@@ -133,14 +120,13 @@ CALLS = (
 )
 
 
-@pytest.mark.parametrize("earlier", [V0_1_0B, V0_2_0, V0_3_0, *marked_long(V0_4_0, V0_5_0), V0_6_0])
-def test_the_earlier_raftctl_gets_the_same_fields(earlier):
+def test_the_earlier_raftctl_gets_the_same_fields():
     def fields(release):
         with cluster_of(release, 1, check_interval_ms=86_400_000).start() as cluster:
             for call in CALLS:
                 words = ("-o", "json", "--timeout", "60", *call.split())
-                output = run(earlier, cluster["node1"], "raftctl", *words)
+                output = run(PREVIOUS, cluster["node1"], "raftctl", *words)
                 yield set(json.loads(output.partition("\n")[0] or "{}"))
 
-    for call, before, now in zip(CALLS, list(fields(earlier)), list(fields(CURRENT)), strict=True):
+    for call, before, now in zip(CALLS, list(fields(PREVIOUS)), list(fields(CURRENT)), strict=True):
         assert before <= now, call
