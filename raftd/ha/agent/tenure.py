@@ -28,6 +28,8 @@ from raftd.ha.local.settings import Settings
 
 STEP_S = 0.25
 """The longest pause of a holder."""
+_MIN_WATCHDOG_S = 2.0
+"""A shorter timeout near the kill time would let systemd kill an agent that is merely busy."""
 
 
 class Loss(NamedTuple):
@@ -395,15 +397,21 @@ class Tenure:
     def _watchdog_s(self) -> float:
         """The timeout of systemd's watchdog for the agent.
 
-        If the agent freezes, the next one must still have time to kill the set. Addresses remove
-        themselves at the deadline, so their agent is replaced only after that has happened. With a
-        lease that is not direct, their processes may be those of an earlier release."""
+        If the agent freezes, the next one must still have time to kill the set, so the timeout
+        shrinks as the kill time approaches. Addresses remove themselves at the deadline, so their
+        agent is replaced only after that has happened. With a lease that is not direct, their
+        processes may be those of an earlier release."""
         margins = self.margins
         if self._time_left_s(margins.ttl_s / 2) > WATCHDOG_S:
             return WATCHDOG_S  # nothing runs, the set is held, or a grace period applies
         if margins.stops_immediately and self.place is not None and self.place.is_direct:
             return min(WATCHDOG_S, margins.ttl_s * 1.25)  # `Host.feed` may skip a fifth
-        return WATCHDOG_S * margins.tick_s
+        usual_s = WATCHDOG_S * margins.tick_s
+        if margins.only_addresses:
+            return usual_s
+        # The timeout changes in whole seconds, because each change is a message to systemd.
+        until_kill_s = math.floor(self._time_left_s(margins.kill_s))
+        return min(usual_s, max(until_kill_s, _MIN_WATCHDOG_S))
 
     def _time_left_s(self, margin_s: float) -> float:
         return math.inf if self.hold else self.until - margin_s - self._host.now()

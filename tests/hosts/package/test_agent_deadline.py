@@ -37,6 +37,9 @@ RESTARTING = """[Service]
 ExecStart=/bin/sh -c 'echo started >>/run/starts; exec sleep infinity'
 Restart=always
 """
+SLOW_TO_STOP = """trap 'touch /run/stopping' TERM
+while :; do date +%s%3N >>/run/writes; sleep 0.1; done
+"""
 SLOW_SYSTEMCTL = """#!/bin/sh
 while test -e /run/slow && grep -q raftd-elect /proc/self/cgroup; do sleep 0.2; done
 exec /bin/systemctl "$@"
@@ -119,3 +122,20 @@ def test_systemd_does_not_restart_a_service_that_was_killed_at_the_deadline(host
 
     host.sh("rm /run/slow; systemctl start raftd@node1")
     host.until("test $(wc -l </run/starts) = 3")
+
+
+@pytest.mark.long
+def test_a_slow_service_never_overlaps_if_the_agent_freezes_before_the_kill(three_hosts):
+    first, second, _ = three_hosts.values()
+    for host in (first, second):
+        host.write("/opt/work", SLOW_TO_STOP)
+        host.write("/etc/systemd/system/app.service", "[Service]\nExecStart=/bin/sh /opt/work\n")
+        host.sh("systemctl enable --now raftd-elect@app")
+        host.until(f"raftctl units show app | grep -E '{host.name}: (runs|waits)'")
+    agent = first.show("raftd-elect@app", "MainPID")
+    three_hosts.cut("node1")
+    # The agent would kill the service 4 seconds after it has asked the service to stop.
+    first.sh(f"until test -e /run/stopping; do sleep 0.05; done; sleep 2.5; kill -STOP {agent}")
+    second.until("test -s /run/writes")
+    first.until("! systemctl is-active app | grep -E '^(de)?activ'")
+    assert int(first.sh("tail -1 /run/writes")) < int(second.sh("head -1 /run/writes"))
