@@ -2,8 +2,9 @@
 
     python -m tests.hosts.package.earlier [COMMIT]...
 
-builds the packages ahead of time, by default those that `make test-system` needs, and prints their
-paths. Each commit is built once, with its own `make deb`, and stays in the user's cache.
+builds the packages ahead of time, and prints their paths. The default is the previous release,
+which is the only one that `make test-system` needs. Each commit is built once, with its own
+`make deb`, and stays in the user's cache.
 """
 
 from __future__ import annotations
@@ -77,8 +78,7 @@ def main() -> None:
         prog="python -m tests.hosts.package.earlier",
         description="Build the Debian packages of earlier releases, unless they are cached.",
     )
-    needed = [history.V0_3_0, history.V0_4_0, history.PREVIOUS]
-    parser.add_argument("commits", nargs="*", default=needed, metavar="COMMIT")
+    parser.add_argument("commits", nargs="*", default=[history.PREVIOUS], metavar="COMMIT")
     for commit in parser.parse_args().commits:
         if reason := history.why_missing(commit):
             sys.exit(f"{parser.prog}: {reason}")

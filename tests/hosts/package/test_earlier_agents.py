@@ -1,22 +1,21 @@
-"""Upgrades booted hosts from the packages of 0.2.0 and 0.3.0, while their agents run services.
+"""Upgrades booted hosts from the previous release, while its agents and watchdog daemons run.
 
-earlier.py builds those packages from git.
+earlier.py builds that package from git.
 """
 
 import json
-import os
 import threading
 import time
 from contextlib import contextmanager
 
 import pytest
 
-from tests.compatibility.upgrade.history import V0_2_0, V0_3_0
+from raftd import __version__
+from tests.compatibility.upgrade.history import PREVIOUS
 from tests.hosts.chaos.shapes import KEEPER, WATCHDOG
 from tests.hosts.chaos.watchdog import Watchdog
 from tests.hosts.package.elected import ELECT, STUBBORN, enable, turns, wait_for_work
 from tests.hosts.package.suites import ONLY_THE_FIRST_IS_SHORT
-from tests.support.stalls.cgroups import OWN_GROUP
 from tests.support.waiting import EXPIRY_PATIENCE_S
 
 ADDRESS = "raftd-address@192.0.2.10-24.service"
@@ -33,8 +32,9 @@ def upgrade(host, node):
 
 
 def wait_for_reports(host, *phases):
-    """Only new agents write them."""
-    reported = "raftctl kv range raftd/agents/ | grep -oE 'running|waiting' | sort | xargs"
+    """Wait until the agents of this version report these phases."""
+    reports = f"raftctl kv range raftd/agents/ | grep -F '\"{__version__}\"'"
+    reported = f"{reports} | grep -oE 'running|waiting' | sort | xargs"
     host.until(f"test \"$({reported})\" = '{' '.join(phases)}'")
 
 
@@ -56,7 +56,7 @@ def fail_over(hosts, holder, following):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("old_hosts", [V0_2_0], indirect=True)
+@pytest.mark.parametrize("old_hosts", [PREVIOUS], indirect=True)
 def test_old_and_new_agents_exclude_each_other_and_a_new_one_takes_over(old_hosts):
     hosts = old_hosts
     for host in hosts.values():
@@ -111,16 +111,6 @@ def watchdogs(hosts):
             device.lose_power()
 
 
-def tolerate_freezes(host):
-    """Patch the watchdog daemon of 0.3.0, which mistakes the end of a freeze for SIGTERM."""
-    path = "usr/lib/raftd/raftctl/fence/main.py"
-    source = (host.disk / path).read_text()
-    faulty = "signal.sigtimedwait(_STOP, TURN_S)"
-    assert faulty in source
-    corrected = "(time.sleep(TURN_S) or signal.sigtimedwait(_STOP, 0))"
-    host.write(f"/{path}", source.replace(faulty, corrected))
-
-
 def elect_with_preferences(hosts):
     """node1 runs the fenced set of app, with an address and a mount, and node2 runs web."""
     for host in hosts.values():
@@ -129,8 +119,6 @@ def elect_with_preferences(hosts):
         host.write(f"{UNITS}/{MOUNT}", "[Mount]\nWhat=/disk\nWhere=/srv/data\nOptions=bind\n")
         host.write(f"{UNITS}/web.service", "[Service]\nExecStart=sleep infinity\n")
         host.write("/etc/raftd/units/app.toml", "fence = true\n")
-        if OWN_GROUP in os.environ:  # Only `make test-stalls` freezes processes.
-            tolerate_freezes(host)
         host.run("systemctl", "enable", "--now", KEEPER)
     enable(hosts)
     hosts["node1"].until("raftctl units prefer app node1 node3")
@@ -151,18 +139,15 @@ def wait_until_healthy(host):
     host.until("raftctl status | grep 'any one node'")
 
 
-def upgrade_from_0_3(host, node):
-    """Follow docs/operations/upgrade.md, and wait until new processes have replaced the agents."""
-    output = host.sh(f"dpkg -i /shared/raftd.deb; systemctl restart raftd@{node}")
+def upgrade_and_reload(host):
+    """Follow docs/operations/upgrade.md, and wait until the host's agents run this version."""
+    assert "will fail" not in host.sh("dpkg -i /shared/raftd.deb")
+    host.sh("raftctl --timeout 60 restart")
     wait_until_healthy(host)
+    host.sh("systemctl reload 'raftd-elect@*.service'")
     for agent in (ELECT, WEB):
-        assert f"systemctl reload '{agent}.service'" in output
-        restarts = int(host.show(agent, "NRestarts"))
-        host.sh(f"systemctl reload {agent}")
-        host.until(f"test $(systemctl show {agent} -P NRestarts) -gt {restarts}")
-        host.until(
-            f"systemctl show {agent} -P StatusText | grep -E '^running here|^node. (has|runs)'"
-        )
+        since_reload = f"journalctl -u {agent} | sed -n '/re-executing/,$p'"
+        host.until(f"{since_reload} | grep -E 'running here|has the lock| runs'")
 
 
 def what_must_not_change(hosts):
@@ -178,31 +163,28 @@ def what_must_not_change(hosts):
     }
 
 
-@pytest.mark.parametrize("old_hosts", [V0_3_0], indirect=True)
+@pytest.mark.parametrize("old_hosts", [PREVIOUS], indirect=True)
 @pytest.mark.parametrize("system", ONLY_THE_FIRST_IS_SHORT, indirect=True)
-def test_preferences_and_a_fenced_set_outlive_the_upgrade_from_0_3(old_hosts):
+def test_preferences_and_a_fenced_set_outlive_the_upgrade(old_hosts):
     hosts = old_hosts
     first, second, third = hosts.values()
     with watchdogs(hosts) as resets:
         elect_with_preferences(hosts)
         before = what_must_not_change(hosts)
-        for node, host in hosts.items():
-            upgrade_from_0_3(host, node)
+        for host in hosts.values():
+            upgrade_and_reload(host)
+        wait_for_reports(first, *["running"] * 2, *["waiting"] * 4)
         wait_until_healthy(first)
-        after = what_must_not_change(hosts)
-        # The holder's new agent also locks the address without its prefix length, with its lease.
-        lease = before["places"][0].rpartition("/")[2]
-        after["places"].remove(f"raftd/units/raftd-address@192.0.2.10/{lease}")
-        assert after == before
+        assert what_must_not_change(hosts) == before
         assert turns(hosts) == ["node1"]
 
         second.sh(f"systemctl stop {WEB}")
         second.until("raftctl units | grep -E '^web.service +node[13] +runs '")
         second.sh(f"systemctl start {WEB}")
-        second.until("systemctl is-active web")  # It fails back, as 0.3.0 was told.
+        second.until("systemctl is-active web")  # It fails back, as the old release was told.
         assert resets == {}
 
-        # A process prevents the unmount. The watchdog daemon, which is still that of 0.3.0, must
+        # A process prevents the unmount. The watchdog daemon, which is still the old one, must
         # understand the new agent's deadline. node2 is next in the queue, but node3 is preferred.
         first.until("raftctl leader transfer node3")
         first.run("systemd-run", "sh", "-c", "cd /srv/data; touch busy; exec sleep infinity")

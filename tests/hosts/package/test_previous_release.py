@@ -1,4 +1,4 @@
-"""Upgrades booted hosts from 0.4.0 or later, whose agents keep running on the new files."""
+"""Upgrades booted hosts from the previous release, whose agents keep running on the new files."""
 
 import json
 import subprocess
@@ -8,8 +8,7 @@ import pytest
 
 from tests.compatibility.upgrade import health
 from tests.compatibility.upgrade.agents import inherited_eligibility
-from tests.compatibility.upgrade.history import PREVIOUS, V0_4_0, V0_5_0
-from tests.compatibility.upgrade.releases import marked_long
+from tests.compatibility.upgrade.history import PREVIOUS
 from tests.hosts.package import debian
 from tests.hosts.package.elected import ELECT
 from tests.hosts.package.findings import findings_of, no_false_alarms
@@ -89,7 +88,7 @@ def address_events(host):
         events += monitor.stdout
 
 
-@pytest.mark.parametrize("old_hosts", [V0_4_0, *marked_long(V0_5_0, PREVIOUS)], indirect=True)
+@pytest.mark.parametrize("old_hosts", [PREVIOUS], indirect=True)
 @pytest.mark.parametrize(
     ("system", "address_ttl"),
     [
@@ -114,7 +113,7 @@ def test_an_upgrade_interrupts_nothing_and_the_old_agents_fail_over(old_hosts, a
     assert invocations(hosts, agents) == processes
     assert invocations(hosts, RUNNING) == runs
 
-    # In 0.4.0, the agents of this set have not yet imported the code for addresses.
+    # The old agents of this set get their first address while the new files are installed.
     needs = f"[Unit]\nBindsTo={LATE_ADDRESS}.service\nAfter={LATE_ADDRESS}.service\n"
     for host in (second, third):
         host.write(f"{UNITS}/web.service", needs + FILES[f"{UNITS}/web.service"])
@@ -141,7 +140,7 @@ def test_an_upgrade_interrupts_nothing_and_the_old_agents_fail_over(old_hosts, a
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("old_hosts", [V0_5_0, PREVIOUS], indirect=True)
+@pytest.mark.parametrize("old_hosts", [PREVIOUS], indirect=True)
 def test_the_versions_are_mixed_until_the_last_agent_is_reloaded(old_hosts):
     hosts, first = old_hosts, old_hosts["node1"]
     elect(hosts, "15s")
@@ -192,7 +191,7 @@ def reload(host, agent):
     return inherited_eligibility(host.sh(f"cat /proc/{host.show(agent, 'MainPID')}/environ"))
 
 
-@pytest.mark.parametrize("old_hosts", [*marked_long(V0_5_0), PREVIOUS], indirect=True)
+@pytest.mark.parametrize("old_hosts", [PREVIOUS], indirect=True)
 @pytest.mark.parametrize("system", ONLY_THE_FIRST_IS_SHORT, indirect=True)
 def test_an_upgrade_and_a_reload_keep_services_back_offs_and_checks(old_hosts):
     hosts = old_hosts

@@ -13,18 +13,17 @@ from tests.hosts.package.pages import DOCS, section_of
 from tests.hosts.package.suites import ONLY_THE_FIRST_IS_SHORT
 from tests.hosts.package.units_command import UNITS, units
 
+HOUR_MS = 3_600_000
 BACKUP = "[Service]\nType=oneshot\nExecStart=sh -c 'echo ran >>/var/lib/backups'\n"
 
 
 def command_in_manual(beginning):
     steps = section_of(DOCS / "operations/upgrade.md", "Roll back an upgrade")
     (command,) = re.findall(f"`({beginning} [^`]*)`", steps)
-    return command.replace("nginx", "app").replace("./FILE.deb", "/shared/previous.deb")
+    return command.replace("./FILE.deb", "/shared/previous.deb")
 
 
 def roll_back(host):
-    for beginning in ("raftctl units set", "raftctl once"):
-        host.sh(command_in_manual(beginning))
     assert "will fail" not in host.sh(f"{command_in_manual('apt install')} --yes")
     host.sh(command_in_manual("systemctl restart").replace("NODE", host.name))
     host.sh("systemctl reload 'raftd-elect@*.service'")
@@ -55,11 +54,13 @@ def test_a_rollback_keeps_a_service_with_a_preflight_and_a_job_with_overdue(thre
         assert count_backups(hosts) == 2, "the extra run and the first regular run"
     first.until("raftctl status --check")
     assert first.show("app", "InvocationID") == invocation
-    assert json.loads(first.sh("raftctl -o json jobs"))["result"] == "success"
+    job = json.loads(first.sh("raftctl -o json jobs"))
+    assert (job["result"], job["overdue_ms"]) == ("success", 74 * HOUR_MS)
 
     # A new process of the old agent has no earlier settings on which it could fall back.
     for host in reversed([*hosts.values()]):
         host.sh("systemctl restart raftd-elect@app")
         host.until("raftctl units show app | grep node1: | grep node2: | grep node3:")
+    first.until("""raftctl kv range raftd/agents/ | grep '"preflight": "passes"'""")
     assert moves_from("node1", first)
     first.until("raftctl status --check")
