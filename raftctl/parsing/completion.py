@@ -86,6 +86,20 @@ def complete_recorded_units(
     return _completed(ctx, start, _recorded_units)
 
 
+def complete_record_items(
+    ctx: click.Context, _option: click.Parameter, start: str
+) -> list[CompletionItem]:
+    """Complete the items in the record of the unit on the command line."""
+
+    def items(session: CommandSession, _start: str) -> list[str]:
+        from raftd.ha.cluster import records, survey  # noqa: PLC0415 - only when a shell asks
+
+        word = ctx.params.get("unit") or next(iter(ctx.args), "")
+        return records.read(session, survey.unit_named(session, word), stale=True).needs.items
+
+    return _completed(ctx, start, items)
+
+
 def complete_services(
     _ctx: click.Context, _option: click.Parameter, start: str
 ) -> list[CompletionItem]:

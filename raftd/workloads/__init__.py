@@ -8,6 +8,8 @@ This package does no IO, reads no clock, and needs only the standard library.
     agents        the report that each agent publishes about its set
     condition     whether a set is available, derived from the queue and the reports
     preferences   preferred hosts and failback
+    set_records   what a set needs, and which host has its data
+    vetoes        the rules by which a host compares its setup with that record
     disks         the records of replicated disks, and the state of each copy
     disk_rules    which copy of a replicated disk may be used
     disk_users    which replicated disks a service must not start without

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from raftd.workloads.services import fields
+from raftd.workloads.set_records import CONTAINERS
 
 # The phases.
 WAITING = "waiting"
@@ -92,7 +93,8 @@ class Report(NamedTuple):
     checks_disks: bool = False
     """False for an agent of raftd 0.4.0 or earlier, which ignores raftd.workloads.disk_users."""
     local_data: tuple[str, ...] = ()
-    """The holder's directories with data that would not move with the set."""
+    """The holder's directories with data that would not move with the set. On a standby, these are
+    the mount points of file systems that differ from the recorded ones."""
     controls: tuple[str, ...] = ()
     """Each floating address, a space, and the holder's permanent address in the same network."""
     ports: tuple[str, ...] = ()
@@ -125,6 +127,19 @@ class Report(NamedTuple):
     such command, on the holder, and for 0.6.0 and earlier. No agent acts on another's result."""
     preflight_failure: str = ""
     """The exit status or timeout with which the last run of the preflight command has failed."""
+    machine: str = ""
+    """The host's machine ID. Empty for 0.7.0, whose agents ignore raftd.workloads.set_records."""
+    hazards: tuple[str, ...] = ()
+    """What could stay in use on this host after the lease has expired, unless the set is fenced."""
+
+    @property
+    def possible_hazards(self) -> tuple[str, ...]:
+        """`hazards`, or for an agent that does not report them, everything that could be one."""
+        if self.machine:
+            return self.hazards
+        mounts = [name for name in self.units if name.endswith((".mount", ".automount"))]
+        containers = [CONTAINERS] if self.unprotected else []
+        return (*self.mounts, *mounts, *self.foreign_disks, *containers)
 
     @property
     def control_of(self) -> dict[str, str]:
@@ -203,14 +218,6 @@ def last_run(changes: Iterable[Change]) -> tuple[Report, Change] | None:
             return (each.report, following[each.key]) if each.key in following else None
         following[each.key] = each
     return None
-
-
-def local_data_advice(directories: Iterable[str], node: str) -> str:
-    return (
-        f"the data in {', '.join(directories)} on {node} does not move with the service, so another"
-        " host would start without it. Put it on a replicated or shared disk (`raftctl disks add`),"
-        " or use the application's own replication and elect only an address"
-    )
 
 
 def grace_advice(quoted_unit: str) -> str:

@@ -130,7 +130,8 @@ CODES = {
     "service-held": Kind(Subject.UNIT, WARNING, Blocks.INVOLVED_HOSTS),
     "agent-failed": Kind(Subject.UNIT, WARNING),
     "service-no-standby": Kind(Subject.UNIT, WARNING, Blocks.INVOLVED_HOSTS),
-    "service-local-data": Kind(Subject.UNIT, WARNING),
+    "service-local-data": Kind(Subject.UNIT, WARNING, Blocks.INVOLVED_HOSTS),
+    "service-manual-failover": Kind(Subject.UNIT, WARNING),
     "standby-broken": Kind(Subject.UNIT, WARNING),
     "preflight-failed": Kind(
         Subject.UNIT, WARNING, Blocks.INVOLVED_HOSTS, Effect.REFUSES_SWITCHOVER
@@ -145,6 +146,7 @@ CODES = {
     "job-lost": Kind(Subject.JOB, WARNING),
     "job-overdue": Kind(Subject.JOB, WARNING),
     "reboot-stuck": Kind(Subject.MEMBER | Subject.CLUSTER, WARNING, Blocks.OTHER_HOSTS),
+    "reboot-blocked": Kind(Subject.MEMBER, WARNING),
     "backup-failed": Kind(Subject.MEMBER, WARNING),
     "backup-stale": Kind(Subject.MEMBER, WARNING),
     "backup-old": Kind(Subject.MEMBER, WARNING),

@@ -16,6 +16,8 @@ FLAPS = "raftd/flaps/"
 """See `flaps_of`."""
 DISK_USERS = "raftd/disk-users/"
 """See `disks_of`."""
+SETS = "raftd/sets/"
+"""See `needs_of` and `claim_of`."""
 HOLDS = "raftd/holds/"
 RESUMES = "raftd/resumes/"
 """An administrator has ended a hold of an earlier cluster. The key has a lease, so that no restore
@@ -29,6 +31,8 @@ PREFERENCES = "raftd/preferences/"
 DRAINED = "raftd/drained/"
 """If the key exists, the node should run no units. The value is empty or DRAIN_REQUESTED."""
 BOOTS = "raftd/boots/"
+BLOCKED_REBOOTS = "raftd/blocked-reboots/"
+"""The value is the ID of the boot in which local data has blocked an automatic reboot."""
 ETCD_MEMBERS = "raftd/etcd/members/"
 ETCD_PORTS = "raftd/etcd/ports/"
 
@@ -61,6 +65,16 @@ def report_of(unit: str, lease: int) -> str:
 def disks_of(unit: str) -> str:
     """Return the prefix of the keys for the replicated disks that a unit uses."""
     return f"{DISK_USERS}{unit}/"
+
+
+def needs_of(unit: str) -> str:
+    """Return the key that records what a unit's set needs."""
+    return f"{SETS}{unit}/needs"
+
+
+def claim_of(unit: str) -> str:
+    """Return the key that records which host has the data of a unit's set."""
+    return f"{SETS}{unit}/claim"
 
 
 def flaps_of(unit: str) -> str:

@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple, TypeVar
 
 from raftd.workloads.keys import UNITS
-from raftd.workloads.status import Status
+from raftd.workloads.status import VETOED, Status
 
 # The steps of a hold: see raftd.ha.agent.maintenance_mode.
 ASKED, TAKEN, SAVED, RESUMING = "asked", "taken", "saved", "resuming"
@@ -58,6 +58,10 @@ class Candidate(NamedTuple):
     @property
     def cannot_start(self) -> bool:
         return self.status is Status.CANNOT_START
+
+    @property
+    def is_vetoed(self) -> bool:
+        return self.state.startswith(Status.CANNOT_START + VETOED)
 
 
 class Hold(NamedTuple):
@@ -107,15 +111,17 @@ def choose(
     def trouble(candidate: Candidate) -> int:
         """Return 0 for a host that works, and a higher number the less suitable the host is."""
         status = candidate.status
+        if candidate.is_vetoed:  # It must not keep the lock from a host that would try.
+            return 3
         if status in {Status.BROKEN, Status.CANNOT_START}:
             return 0 if candidate.node == wanted else 2
         if status in {Status.UNFIT, Status.PART}:
-            return 4
+            return 5
         if status.works:
             return 0
         if status is Status.AILING:
             return 1
-        return 3  # The set has just failed on this host, or cannot be stopped there.
+        return 4  # The set has just failed on this host, or cannot be stopped there.
 
     def standing(candidate: Candidate) -> tuple[int, bool, bool, bool, int]:
         """Return the key by which candidates are compared. The first of the lowest is chosen."""

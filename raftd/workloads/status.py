@@ -9,6 +9,9 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+VETOED = "vetoed: "
+"""Follows `Status.CANNOT_START` if the host does not even try to start the set."""
+
 
 class Status(StrEnum):
     """Each value is the stored text. If it ends with a space, details follow it."""

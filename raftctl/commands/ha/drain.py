@@ -64,7 +64,7 @@ def drain(session: CommandSession, name: str | None, force: bool, strict: bool) 
 
     If the node is running but the leader cannot reach it, the command closes the leases of its
     services, which makes the node's host stop them. It refuses, with exit status 6, if one of these
-    services has mounts but no fencing.
+    services has a shared disk or an unprotected container, but no fencing.
     """
     run_drain(session, name, force=force, strict=strict)
 

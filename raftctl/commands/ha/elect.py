@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import os
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import closing, suppress
 
 import click
 
@@ -14,12 +15,18 @@ from raftd.ha.agent.main import run_agent
 from raftd.ha.agent.queue import Queue
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
+from raftd.ha.base.text import clean
+from raftd.ha.cluster import records, survey
 from raftd.ha.local import settings
 from raftd.ha.local.admission import unsaved_sets, validate_set
 from raftd.ha.local.files import Files
+from raftd.ha.provision.safety import Safety
 from raftd.ha.systemd.storage import find_storage
 from raftd.ha.systemd.unit import elected_name, query, service_for
-from raftd.ha.systemd.unit_set import Graph, mount_users
+from raftd.ha.systemd.unit_set import Graph, SetUnit, mount_users
+from raftd.workloads import vetoes
+from raftd.workloads.agents import FENCE_ON
+from raftd.workloads.set_records import CONTAINERS, SetRecord
 
 _NODE_S = 1.0
 
@@ -53,8 +60,9 @@ def elect(session: CommandSession, unit: str, stops: bool, prepare: bool, valida
             valid_settings.validate(queue, Files(name), _NODE_S)
         return
     if prepare or "RUNTIME_DIRECTORY" not in os.environ:
-        _check_set(name, saves=prepare)
+        graph, members = _check_set(name, saves=prepare)
         if prepare:
+            session.printer.lines(map(clean, _lost_failover(session, name, graph, members)))
             return
         message = (
             f"only systemd can start the agent: run `systemctl enable --now {service_for(name)}`"
@@ -63,8 +71,8 @@ def elect(session: CommandSession, unit: str, stops: bool, prepare: bool, valida
     run_agent(name, session.node, session.socket, only_stops=stops)
 
 
-def _check_set(name: str, *, saves: bool) -> None:
-    """Validate the set and its settings. Raises Failure if an agent would reject them."""
+def _check_set(name: str, *, saves: bool) -> tuple[Graph, list[SetUnit]]:
+    """Return the set. Raises Failure if an agent would reject the set or its settings."""
     files = Files(name)
     graph, saved = Graph(query, files.hints()), files.other_sets()
     others = {**saved, **unsaved_sets(graph, files)}
@@ -82,3 +90,27 @@ def _check_set(name: str, *, saves: bool) -> None:
     if verdict.refusal is not None:
         raise verdict.refusal
     settings.load(name)
+    return graph, verdict.members
+
+
+def _lost_failover(
+    session: CommandSession, name: str, graph: Graph, members: list[SetUnit]
+) -> Iterator[str]:
+    """Explain why the set does not fail over automatically, for the output of an installation."""
+    safety = Safety(name, members, settings.load(name), graph)
+    record = SetRecord(name)
+    node = "its host"
+    data = [*safety.inspect(), *safety.setup.local_data]
+    hazards = set(safety.setup.hazards)
+    with suppress(Failure):  # The node may be stopped.
+        record = records.read(session, name, stale=True)
+        for holder in survey.units(session, stale=True).get(name, [])[:1]:
+            node = holder.node
+            report = survey.reports(session, {name: [holder]})[name, node]
+            data += report.local_data
+            if report.fence != FENCE_ON:
+                hazards.update(report.foreign_disks, [CONTAINERS] if report.unprotected else [])
+    if pinned := safety.pinned_data(record, data):
+        yield f"{name}: {vetoes.no_failover(record, pinned, node)}"
+    elif unaccepted := record.needs.unaccepted(sorted(hazards)):
+        yield f"{name}: {vetoes.manual_failover(record, unaccepted)}"

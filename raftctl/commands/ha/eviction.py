@@ -17,12 +17,13 @@ from raftd.client import calls
 from raftd.client.protocol import LEASES
 from raftd.client.values import Compare, Put, Txn
 from raftd.ha.base.failure import refuse
-from raftd.ha.cluster import survey
+from raftd.ha.cluster import records, survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.session import Session
 from raftd.ha.cluster.survey import Survey
-from raftd.workloads import agents, services
+from raftd.workloads import agents, services, vetoes
 from raftd.workloads.keys import HOLDS, SERVICES, place_of
+from raftd.workloads.set_records import Needs
 from raftd.workloads.status import Status
 
 CONTACT_S = 4.0
@@ -31,17 +32,16 @@ HELD = "it is in maintenance mode"
 NO_STANDBY = "no other node can run it"
 
 
-def risk_of_closing(holder: agents.Report, reports: Collection[agents.Report]) -> str:
+def risk_of_closing(holder: agents.Report, reports: Collection[agents.Report], needs: Needs) -> str:
     """Return why the holder's lease must not be closed, or an empty string. `reports` are those of
     all hosts, because the set may have grown since the holder's last report."""
     if holder.fence == agents.FENCE_ON and holder.phase == agents.RUNNING:
         return ""
-    mounts: set[str] = set()
+    hazards: set[str] = set()
     for report in reports:
-        mounts.update(report.mounts)
-        mounts.update(name for name in report.units if name.endswith((".mount", ".automount")))
-    if mounts:
-        return f"without fencing, {', '.join(sorted(mounts))} could stay mounted there"
+        hazards.update(report.possible_hazards)
+    if unaccepted := needs.unaccepted(sorted(hazards)):
+        return f"without fencing, it could continue to use {vetoes.describe(unaccepted)}"
     if not holder.units:
         return "its agent has not reported whether the set has mounts"
     return ""
@@ -82,7 +82,7 @@ class Eviction:
             if unit in holds or cluster.is_held(unit):
                 self.staying[unit] = HELD
             elif self._can_move(cluster, unit, contact):
-                self._refuse_unfenced_mounts(cluster, unit)
+                self._refuse_hazards(cluster, unit)
                 leaving.append(unit)
             else:
                 self.staying[unit] = NO_STANDBY
@@ -115,18 +115,20 @@ class Eviction:
                 return True
         return False
 
-    def _refuse_unfenced_mounts(self, cluster: Survey, unit: str) -> None:
-        """Refuse if a file system could stay mounted, because an expiry waits for no unmount."""
+    def _refuse_hazards(self, cluster: Survey, unit: str) -> None:
+        """Refuse if the standbys would wait for a release that the holder may never confirm."""
         node = self._node
         reports = survey.reports(self._session, {unit: cluster.units[unit]})
-        risk = risk_of_closing(reports[unit, node], reports.values())
+        needs = records.read(self._session, unit).needs
+        risk = risk_of_closing(reports[unit, node], reports.values(), needs)
         if not risk:
             return
         refuse(
             f"cannot move {unit} safely: the leader cannot reach {node}, and {risk}. Repair the"
             f" connection (see `raftctl doctor`), or run"
             f" `systemctl restart {quote(services.agent_of(unit))}` on {node}, which interrupts"
-            f" {unit}, or power {node} off, which interrupts all its services"
+            f" {unit}, or power {node} off, which interrupts all its services, and run"
+            f" {vetoes.command(unit, '--confirm-off', node)}"
         )
 
     def _close(self, unit: str, lease: int) -> None:

@@ -20,7 +20,7 @@ from raftd.ha.base.failure import Failure, ReaderGone
 from raftd.ha.base.text import clean
 from raftd.ha.cluster.session import fetch_status
 from raftd.ha.reboot import turns
-from raftd.ha.reboot.steps import Steps
+from raftd.ha.reboot.steps import OnLocalData, Steps
 from raftd.ha.reboot.this_host import TIMER, Postponed, RebootHost
 
 if TYPE_CHECKING:
@@ -59,11 +59,22 @@ enable the timer on every host: systemctl enable --now {TIMER}"""
     help="Wait at most this long, such as 1h (default: no limit, or 0 with --when-needed).",
 )
 @click.option(
+    "--accept-outage",
+    is_flag=True,
+    help="Reboot although that interrupts services whose data is on this host's own disks.",
+)
+@click.option(
     "--status", "shows", is_flag=True, help="Show which host's turn it is, without rebooting."
 )
 @click.pass_context
 def reboot(
-    ctx: click.Context, when_needed: bool, hours: Window | None, wait: int | None, shows: bool
+    ctx: click.Context,
+    when_needed: bool,
+    hours: Window | None,
+    wait: int | None,
+    *,
+    accept_outage: bool,
+    shows: bool,
 ) -> None:
     """Reboot this host safely, as part of a rolling reboot.
 
@@ -71,6 +82,9 @@ def reboot(
     drain` does, and reboots the host. It refuses with status 6 if the cluster would lose its
     quorum, if the node would not come back, or if one of raftd's running units is not enabled. It
     also refuses if a service works on this host, but its preflight command fails on all standbys.
+
+    A service with local data cannot leave its host. The command refuses to interrupt it, unless you
+    specify --accept-outage. With --when-needed, `raftctl doctor` reports the blocked reboot.
 
     The command also waits for dpkg, jobs of `raftctl once` and shutdown inhibitors. It waits while
     a service on this host is in maintenance mode or has no working standby, and while this host has
@@ -90,7 +104,10 @@ def reboot(
     _check(host, when_needed=when_needed)
     say = partial(print_event, session)
     drain = partial(run_drain, session, for_reboot=True)
-    steps = Steps(session, host, drain, partial(ctx.invoke, undrain), say)
+    on_local_data = OnLocalData.REPORT if when_needed else OnLocalData.REFUSE
+    if accept_outage:
+        on_local_data = OnLocalData.ACCEPT
+    steps = Steps(session, host, drain, partial(ctx.invoke, undrain), say, on_local_data)
     why_not = partial(_why_not, host, hours) if when_needed else lambda: None
     if wait is None and when_needed:
         wait = 0

@@ -36,6 +36,7 @@ raftctl units move nginx node2
 _LAZY = {
     "add": "raftctl.commands.ha.units_add:add",
     "set": "raftctl.commands.ha.units_add:set_",
+    "record": "raftctl.commands.ha.units_record:record",
     "remove": "raftctl.commands.ha.units_remove:remove",
 }
 

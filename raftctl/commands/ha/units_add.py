@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import os
-import sys
-import time
-from collections.abc import Callable, Mapping, Sequence
-from shlex import quote
+from collections.abc import Callable
 from typing import Any
 
 import click
 
-from raftctl.commands.ha import units_report
+from raftctl.commands.ha.units_change import change
+from raftctl.commands.ha.units_record import accept_option
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.completion import (
     complete_disks,
@@ -20,23 +18,18 @@ from raftctl.parsing.completion import (
     complete_units,
 )
 from raftctl.parsing.options import Command, pass_session
-from raftd.ha.base import text
-from raftd.ha.base.failure import Failure
-from raftd.ha.cluster import survey
-from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.session import fetch_status
-from raftd.ha.provision import adding, conflicts, effects, existing, own_files, request, trials
-from raftd.ha.provision.plan import Plan, agent_unit, make
-from raftd.ha.provision.request import Request
-from raftd.ha.systemd.unit import ip_of
-from raftd.ha.systemd.unit_set import Graph
-from raftd.workloads.agents import Report, local_data_advice
-from raftd.workloads.keys import DISKS
-from raftd.workloads.services import Candidate
-from raftd.workloads.status import Status
+from raftd.ha.provision import existing, own_files, request
 
-_PAUSE_S = 10
-_WITHOUT_SETTING = ("address", "disk", "remove_address", "no_check", "no_preflight", "no_notify")
+_WITHOUT_SETTING = (
+    "accept",
+    "address",
+    "disk",
+    "remove_address",
+    "no_check",
+    "no_preflight",
+    "no_notify",
+)
 """The options of `set` that change something, and are not in `request.OPTIONS`."""
 _EXAMPLES = """
 raftctl units add 192.0.2.10/24 --check http://localhost/
@@ -111,6 +104,7 @@ _OPTIONS = (
         metavar="COMMAND",
         help="Run a shell command after the set has started or stopped.",
     ),
+    accept_option,
     click.option(
         "--force",
         is_flag=True,
@@ -139,8 +133,12 @@ def add(session: CommandSession, /, **given: Any) -> None:
 
     Run the same command as root on each host that may run the service. Start with the host that has
     the service's data: the first host keeps the service running, and the other hosts stop it and
-    become standbys. Data moves with the service only on a replicated disk (--disk). The command
-    warns if the service keeps data in a local directory.
+    become standbys.
+
+    The command refuses a setup that could corrupt or lose data in a failover: a service with data
+    on a local disk, a shared disk or container that raftd cannot be sure to stop, or a host that
+    lacks a mount, the fencing or the exclusive check of the other hosts. The error names the safe
+    setup, and the risk that you can --accept instead (see `raftctl units record`).
 
     UNIT is a systemd service or target. ADDRESS is an unused IPv4 or IPv6 address with the prefix
     length of its network, and optionally an interface: 192.0.2.10/24 or 192.0.2.10/24/eth1.
@@ -161,7 +159,7 @@ def add(session: CommandSession, /, **given: Any) -> None:
     asked = request.with_settings(asked, given)._replace(may_drop=given["replace"])
     status = fetch_status(session)
     with own_files.locked():
-        _change(session, status, asked, given, may_pause=os.isatty(2))
+        change(session, status, asked, given, may_pause=os.isatty(2))
 
 
 @click.command("set", cls=Command, examples=_SET_EXAMPLES)
@@ -194,95 +192,4 @@ def set_(session: CommandSession, /, unit: str, **given: Any) -> None:
     status = fetch_status(session)
     with own_files.locked():
         asked = existing.changed(unit, added, given["remove_address"])
-        _change(session, status, request.with_settings(asked, given), given)
-
-
-def _change(
-    session: CommandSession,
-    status: Mapping[str, Any],
-    asked: Request,
-    given: Mapping[str, Any],
-    *,
-    may_pause: bool = False,
-) -> None:
-    """Validate and apply a request, and print the result."""
-    node, force, dry_run = status["node"], given["force"], given["dry_run"]
-    graph = adding.current_graph(asked.unit, may_reload=not dry_run)
-    plan = _plan(session, asked, graph, given["disk"])
-    preflight_failure = trials.try_preflight(plan)  # first, because it can take long
-    queue = survey.units(session).get(asked.unit, [])
-    if plan.changes:
-        conflicts.check(session, status, plan, probes=not force)
-    is_standby = bool(queue) and queue[0].node != node
-    failure = trials.try_check(plan)
-    if not force:
-        effects.prevent_outage(plan, None if is_standby else failure)
-    # A standby is about to stop its service. With a mount, the next start may use other data.
-    data = [] if any(m.role == "mount" for m in plan.members) else adding.local_data(plan)
-    stopped = effects.stopped(plan, graph, is_standby=is_standby)
-    if may_pause and not dry_run and _pause(plan, stopped, data):
-        _change(session, status, asked, given)  # the cluster may have changed meanwhile
-        return
-    holder = adding.report(session, plan.unit, queue[0]) if is_standby else Report()
-    differences = effects.differences(plan, graph, holder)
-    warnings = list(units_report.about_old_setup(plan, asked.removed or ()))
-    if plan.changes and not dry_run:
-        adding.apply(plan, graph, is_standby=is_standby)
-    can_queue = (plan.has_agent or plan.starts_agent) and not status.get("restore_wait_ms")
-    if settles := plan.changes and not dry_run and can_queue:
-        queue = adding.settle(session, plan, node)
-        is_syncing = adding.is_syncing(plan)
-        failure = trials.try_check(plan) if failure is None else failure
-    held = adding.holders_data(session, plan, queue[0], node) if queue else []
-    found = units_report.result(plan, queue, failure, preflight_failure)
-    found |= {"dry_run": dry_run, "local_data": held or data, "differences": differences}
-    found |= {"dropped": effects.dropped(plan), "stopped": [ip_of(n) or n for n in stopped]}
-    warnings += units_report.about_hosts(plan, queue, status)
-    warnings += units_report.about_settings(plan, found)
-    warnings += units_report.about_preflight(preflight_failure)
-    if held or data:
-        warnings.append(local_data_advice(held or data, queue[0].node if held else node))
-    lease_warnings = []
-    if plan.has_agent and queue and not queue[0].status.is_held:
-        lease_warnings = units_report.about_lease(session, plan, queue[0], found["ttl_ms"])
-    warnings += lease_warnings
-    own = next((each for each in queue if each.node == node), None)
-    fails = settles and (own is None or (plan.starts_agent and _has_failed(own) and not is_syncing))
-    step = "" if fails else units_report.next_step(plan, found, status)
-    facts = list(units_report.facts(plan, found, is_pending=bool(lease_warnings)))
-    units_report.report(session, found | {"warnings": warnings}, facts, step)
-    if fails:
-        state = "has no agent in the queue" if own is None else own.state
-        journal = f"journalctl -u {quote(agent_unit(plan.unit))} -u {quote(plan.unit)}"
-        raise Failure(f"{plan.unit} is set up on this host, but {state}: see `{journal}`")
-
-
-def _plan(session: CommandSession, asked: Request, graph: Graph, disks: Sequence[str]) -> Plan:
-    """Return the plan for a request with these replicated disks. Raises Failure."""
-    if disks:
-        asked = request.with_disks(asked, disks, below(session, DISKS))
-    plan = make(asked, graph)
-    if not asked.may_drop:
-        effects.prevent_losses(plan)
-    return plan
-
-
-def _has_failed(own: Candidate) -> bool:
-    return own.status in {Status.FAILED, Status.BROKEN, Status.CANNOT_START}
-
-
-def _pause(plan: Plan, stopped: Sequence[str], data: Sequence[str]) -> bool:
-    """Give the user time to cancel a change that could be a mistake. Return whether it is one."""
-    dropped_ips = [ip_of(unit) for unit in stopped if unit in plan.former]
-    if dropped_ips:
-        what = f"dropping {', '.join(dropped_ips)}"
-        advice = "To change only the options that you specify, use `raftctl units set`."
-    elif stopped and data:
-        what = f"stopping {plan.unit} on this host"
-        advice = f"Another host has its lock, and does not use the data in {', '.join(data)} here."
-    else:
-        return False
-    message = f"raftctl: {what} in {_PAUSE_S} s: press Ctrl-C to cancel. {advice}"
-    print(text.clean(message), file=sys.stderr)
-    time.sleep(_PAUSE_S)
-    return True
+        change(session, status, request.with_settings(asked, given), given)

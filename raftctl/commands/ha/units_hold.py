@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from functools import partial
 
 import click
 
@@ -19,12 +20,13 @@ from raftd.client.values import Compare, Delete, Put, Txn
 from raftd.ha.base import text
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
-from raftd.ha.cluster import survey
+from raftd.ha.cluster import records, survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.systemd.unit import service_for
 from raftd.workloads import agents, services
 from raftd.workloads.keys import AGENTS, HOLDS, RESUMES, place_of
 from raftd.workloads.services import ASKED, RESUMING, SAVED, Hold
+from raftd.workloads.set_records import SetRecord
 from raftd.workloads.status import Status
 
 CONFIRM_S = 10.0
@@ -100,6 +102,8 @@ def resume(session: CommandSession, unit: str, force: bool) -> None:
     if found is not None and force:
         survey.do(session, calls.revoke(found.lease))
         _clear_held_status(session, name)
+        if Contact(session).why_unconfirmed(node):  # Otherwise, its agent confirms the stop.
+            records.change(session, name, partial(_released_by, node))
     if force:
         message += f". Make sure that {node} is powered off: it may still be running {name}"
     elif found is not None and not _ends(session, name, found.lease):
@@ -110,6 +114,11 @@ def resume(session: CommandSession, unit: str, force: bool) -> None:
         )
         raise Failure(message, ExitCode.OUTCOME_UNKNOWN)
     _print(session, name, node, message, held=False)
+
+
+def _released_by(node: str, record: SetRecord) -> SetRecord:
+    is_claimed = record.claim.node == node and not record.is_claim_unknown
+    return record.released() if is_claimed else record
 
 
 def _clear_held_status(session: CommandSession, name: str) -> None:
@@ -136,7 +145,11 @@ def _awaited_holder(session: CommandSession, name: str, *, force: bool) -> str:
 
 def _ask(session: CommandSession, name: str) -> Hold:
     _awaited_holder(session, name, force=False)
-    node = _holder(session, name)
+    holder = survey.queue_of(name, survey.units(session))[0]
+    node = holder.node
+    if holder.is_vetoed and records.read(session, name).is_contested_for(node):
+        # Maintenance mode would open the guard on a host that must not start the set.
+        refuse(f"{name} cannot be held on {node}, where it {holder.state}")
     asked = Hold(node, ASKED, survey.do(session, calls.grant(_TTL_S)).id, int(time.time() * 1000))
     if _replace(session, name, None, asked):
         return asked

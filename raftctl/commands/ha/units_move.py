@@ -38,7 +38,8 @@ def move(session: CommandSession, unit: str, member: str) -> None:
     A move suspends automatic failback to a preferred host; see `raftctl units prefer`.
 
     If the leader cannot reach the holder, the command closes the holder's lease, which makes the
-    holder stop UNIT. It refuses, with exit status 6, if UNIT has mounts but no fencing.
+    holder stop UNIT. It refuses, with exit status 6, if UNIT has a shared disk or an unprotected
+    container, but no fencing.
     """
     name, node = survey.unit_named(session, unit), member
     found = Survey(session)

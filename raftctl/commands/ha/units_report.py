@@ -24,6 +24,7 @@ _STEPS = {
     "kept": ("Kept", "Would keep"),
     "disabled": ("Disabled", "Would disable"),
     "enabled": ("Enabled", "Would enable"),
+    "accepted": ("Accepted", "Would accept"),
     "dropped": ("Dropped", "Would drop"),
     "stopped": ("Stopped", "Would stop"),
 }
@@ -43,18 +44,23 @@ def report(
 
 
 def result(
-    plan: Plan, queue: Sequence[Candidate], failure: str | None, preflight_failure: str | None
+    plan: Plan,
+    queue: Sequence[Candidate],
+    failure: str | None,
+    preflight_failure: str | None,
+    accepted: Sequence[str] = (),
 ) -> dict[str, Any]:
     """Return the JSON object that describes the changes of `plan`, and the set afterwards.
 
     `failure` is why the health check fails, "" if it passes, and None if it was not run.
-    `preflight_failure` is the same for the preflight command."""
+    `preflight_failure` is the same for the preflight command. `accepted` are the new risks."""
     margins = plan.settings.margins_for(plan.names)
     enabled = [agent_unit(plan.unit)] if plan.enables_agent or plan.starts_agent else []
     hosts = [{"node": candidate.node, "state": candidate.state} for candidate in queue]
     return {
         "unit": plan.unit,
-        "changed": plan.changes,
+        "changed": plan.changes or bool(accepted),
+        "accepted": list(accepted),
         "written": sorted(map(str, plan.writes)),
         "deleted": sorted(map(str, plan.deletes)),
         "kept": sorted(map(str, plan.kept)),
@@ -80,7 +86,7 @@ def _trial(failure: str | None) -> dict[str, Any] | None:
 
 def facts(plan: Plan, found: Mapping[str, Any], *, is_pending: bool) -> Iterator[tuple[str, str]]:
     """Yield the rows about the set. `is_pending` means that the holder keeps older settings."""
-    if not plan.changes:
+    if not found["changed"]:
         yield "Unchanged", f"{plan.unit} is already set up on this host"
     yield "Addresses", ", ".join(found["addresses"])
     yield "Disks", ", ".join(found["disks"])

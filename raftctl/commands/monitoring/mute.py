@@ -24,15 +24,17 @@ from raftd.ha.cluster import findings, survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.session import fetch_status
 from raftd.ha.reboot.turns import agreed_ms
+from raftd.workloads import vetoes
 from raftd.workloads.finding_codes import CODES, Blocks, Subject
 from raftd.workloads.keys import MUTES
 from raftd.workloads.mutes import MUTABLE, Mute, decode_all, encode
+from raftd.workloads.set_records import Risk
 
 if TYPE_CHECKING:
     from raftd.ha.cluster.responses import Finding, Status
 
 _EXAMPLES = """
-raftctl mute service-local-data redis-server
+raftctl mute standby-differs nginx
 raftctl mute disk-low node2 --for 3d
 raftctl mute                          list the mutes
 """
@@ -187,6 +189,9 @@ def _notes(mute: Mute, status: Status) -> Iterator[str]:
             yield f"the finding for {each['subject']} is not muted while it is critical"
     if CODES[mute.code].blocks is not Blocks.NO_HOST:
         yield "the warning can still block a reboot"
+    if mute.code == "service-local-data":
+        accept = vetoes.command(mute.subject or "UNIT", "--accept", Risk.LOCAL_DATA)
+        yield f"a mute does not enable failover: if each host has its own data, run {accept}"
 
 
 def _old_nodes(status: Status) -> Iterator[str]:

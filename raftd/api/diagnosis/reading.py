@@ -44,6 +44,10 @@ class Workloads(NamedTuple):
     disk_users: set[str]
     """The keys below DISK_USERS, without that prefix."""
     mutes: dict[str, mutes.Mute]
+    set_keys: Mapping[str, Item] = {}
+    """The keys that `set_records.load` needs, by their full names."""
+    blocked_reboots: Mapping[str, str] = {}
+    """The boot ID of each node's host when local data last blocked its automatic reboot."""
     not_exported: Sequence[str] = ()
     """The members whose CA the last exported bundle lacks."""
 
@@ -66,7 +70,8 @@ class WorkloadReader:
 
         With `failovers`, also look up when each unit last failed over, at one query per unit."""
         self._boots, records, muted = await self._below_each(keys.BOOTS, keys.DISKS, keys.MUTES)
-        units = await self._units(failovers=failovers)
+        moves = await self._below(keys.SERVICES)
+        units = await self._units(moves, failovers=failovers)
         runs = await self._jobs()
         turn = await self._turn()
         disks: dict[str, Disk] = {}
@@ -76,10 +81,17 @@ class WorkloadReader:
             disks = decode_all(_texts(records), _texts(replicas))
             users = set(await self._below(keys.DISK_USERS))
         accepted = mutes.decode_all(_texts(muted))
-        return Workloads(units, runs, self._boots, turn, self._damaged, disks, users, accepted)
+        workloads = Workloads(units, runs, self._boots, turn, self._damaged, disks, users, accepted)
+        if not units:
+            return workloads
+        # The claims are read last, as in `set_records.load`.
+        holders, blocked = await self._below_each(keys.HOLDERS, keys.BLOCKED_REBOOTS)
+        sets = await self._below(keys.SETS)
+        items = [*moves.values(), *muted.values(), *holders.values(), *sets.values()]
+        set_keys = {_text(item.key): item for item in items}
+        return workloads._replace(set_keys=set_keys, blocked_reboots=_texts(blocked))
 
-    async def _units(self, *, failovers: bool) -> dict[str, Service]:
-        moves = await self._below(keys.SERVICES)
+    async def _units(self, moves: Mapping[str, Item], *, failovers: bool) -> dict[str, Service]:
         queues = await self._queues()
         queues |= {name: [] for name in moves if name and name not in queues}
         if not queues:

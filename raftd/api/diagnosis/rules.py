@@ -7,12 +7,20 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from raftd import __version__
-from raftd.api.diagnosis import disk_users, disks, jobs, service_facts, service_setup, services
+from raftd.api.diagnosis import (
+    disk_users,
+    disks,
+    jobs,
+    service_data,
+    service_facts,
+    service_setup,
+    services,
+)
 from raftd.api.diagnosis.reading import Workloads
 from raftd.findings import CLUSTER, Finding, finding
 from raftd.node.admin.reports import ClusterStatus
 from raftd.quantities import duration
-from raftd.workloads import reboots
+from raftd.workloads import reboots, set_records
 from raftd.workloads.keys import REBOOT
 
 
@@ -21,9 +29,11 @@ def findings(workloads: Workloads, status: ClusterStatus, own_ms: int) -> Iterat
     for name, disk in workloads.disks.items():  # first, because they explain an outage best
         yield from disks.findings(name, disk, workloads.units, status)
     for unit, service in workloads.units.items():
-        facts = service_facts.collect(unit, service, status, own_ms)
+        record = set_records.load(unit, workloads.set_keys.get, status.cluster_id)
+        facts = service_facts.collect(record, service, status, own_ms)
         yield from services.findings(facts)
         yield from service_setup.findings(facts)
+        yield from service_data.findings(facts, _nodes_awaiting_reboot(workloads))
         yield from disk_users.findings(facts, _disks_of(unit, workloads))
     yield from service_setup.unused_files(workloads.units)
     yield from _outdated_bundle(workloads)
@@ -40,6 +50,15 @@ def mark_muted(causes: list[Finding], workloads: Workloads, now_ms: int) -> Iter
         is_covered = any(mute.covers(cause.code, cause.severity, cause.subject) for mute in current)
         is_muted = is_covered and not cause.never_muted
         yield replace(cause, muted=is_muted)
+
+
+def _nodes_awaiting_reboot(workloads: Workloads) -> list[str]:
+    """Return the nodes whose automatic reboot was blocked, and that have not rebooted since."""
+    return [
+        node
+        for node, boot in workloads.blocked_reboots.items()
+        if node in workloads.boots and workloads.boots[node].value == boot.encode()
+    ]
 
 
 def _disks_of(unit: str, workloads: Workloads) -> list[str]:

@@ -11,6 +11,7 @@ from raftd.workloads.agents import Report
 from raftd.workloads.condition import Condition, Service, evaluate
 from raftd.workloads.jobs import SILENCE_MS
 from raftd.workloads.services import Candidate, agent_of
+from raftd.workloads.set_records import SetRecord
 
 SHOW_FENCES = "systemctl status --all 'raftd-fence@*'"
 _DOWN = {
@@ -25,6 +26,7 @@ _DOWN = {
 class ServiceFacts(NamedTuple):
     unit: str
     service: Service
+    record: SetRecord
     condition: Condition
     standbys: list[Candidate]
     """The standbys whose nodes respond."""
@@ -59,12 +61,15 @@ class ServiceFacts(NamedTuple):
         return quote(agent_of(self.unit))
 
 
-def collect(unit: str, service: Service, status: ClusterStatus, own_ms: int) -> ServiceFacts:
+def collect(
+    record: SetRecord, service: Service, status: ClusterStatus, own_ms: int
+) -> ServiceFacts:
     """Return the facts about a service. `own_ms` is the time on this node's clock."""
     condition = condition_of(service, status, own_ms)
     responding = status.responding
     standbys = [standby for standby in service.standbys if standby.node in responding]
-    return ServiceFacts(unit, service, condition, standbys, status, agreed_ms(status, own_ms))
+    now_ms = agreed_ms(status, own_ms)
+    return ServiceFacts(record.unit, service, record, condition, standbys, status, now_ms)
 
 
 def condition_of(service: Service, status: ClusterStatus, own_ms: int) -> Condition:

@@ -1,4 +1,4 @@
-"""Findings about the configuration, the data and the addresses of an elected service."""
+"""Findings about the configuration and the addresses of an elected service."""
 
 from __future__ import annotations
 
@@ -24,7 +24,6 @@ def findings(facts: ServiceFacts) -> Iterator[Finding]:
     yield from _address_conflicts(facts)
     yield from _unreachable_addresses(facts)
     yield from _unfenced(facts)
-    yield from _local_data(facts)
     yield from _unprotected_workloads(facts)
     yield from _unprotected_slices(facts)
     yield from _differing_standbys(facts)
@@ -103,17 +102,6 @@ def _unfenced(facts: ServiceFacts) -> Iterator[Finding]:
             " which interrupts the service"
         )
         yield finding("service-unfenced", facts.unit, cause, SHOW_FENCES, node)
-
-
-def _local_data(facts: ServiceFacts) -> Iterator[Finding]:
-    paths = facts.holder_report.local_data
-    if paths and facts.service.standbys:
-        node = facts.holder.node
-        cause = (
-            f"{agents.local_data_advice(paths, node)}. If each host should have"
-            f" its own data, run `raftctl mute service-local-data {facts.quoted_unit}`"
-        )
-        yield finding("service-local-data", facts.unit, cause, _show_set(facts), node)
 
 
 def _unprotected_workloads(facts: ServiceFacts) -> Iterator[Finding]:

@@ -158,6 +158,8 @@ def _failed_side_jobs(facts: ServiceFacts) -> Iterator[Finding]:
 
 
 def _standbys(facts: ServiceFacts) -> Iterator[Finding]:
+    if facts.record.data_node and facts.service.standbys:
+        return  # `service-local-data` explains why none of them is eligible.
     faulty = [standby for standby in facts.standbys if facts.service.is_faulty(standby)]
     has_eligible = len(faulty) < len(facts.standbys)
     if has_eligible and faulty:
@@ -265,6 +267,8 @@ def _show_failure(facts: ServiceFacts, candidate: Candidate) -> str:
     """Return the command that shows why the set does not run on the candidate's host."""
     if facts.service.report(candidate).fence == FENCE_MISSING:
         return SHOW_FENCES
+    if candidate.is_vetoed and facts.record.protects_data:
+        return f"raftctl units record {facts.quoted_unit}"
     if candidate.cannot_start:
         return f"systemctl status {facts.quoted_unit}"
     return _show_journal(facts, candidate)

@@ -20,8 +20,8 @@ I/O. The other modules fall into these groups:
 
 * **Eligibility.** `start_blockers` finds what would prevent a start, such as an address that is one
   of the `member_addresses`. `eligibility` records failures, and `standby_recovery` makes a failed
-  host eligible again. `required_disks` keeps a set from starting without its replicated disks.
-  `check_history` remembers failed health checks.
+  host eligible again. `recorded_set` compares the `own_setup` with the set's record, and commits
+  and releases this host's claim. `check_history` remembers failed health checks.
 * **The cluster.** `queue` makes all calls to the node, and `lock` adapts the client library for it.
   `lease_choice` chooses the TTL, and `reporting` publishes the agent's report. The agents of one
   host share the results of their polling through `shared_queries`. `node_search` finds the node,

@@ -16,7 +16,9 @@ from raftd.ha.agent.eligibility import Eligibility
 from raftd.ha.agent.former_locks import FormerLocks
 from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.agent.maintenance_mode import MaintenanceMode
+from raftd.ha.agent.own_setup import OwnSetup
 from raftd.ha.agent.queue import Queue
+from raftd.ha.agent.recorded_set import RecordedSet
 from raftd.ha.agent.reporting import Reporting
 from raftd.ha.agent.shared_queries import SharedQueries
 from raftd.ha.agent.start_blockers import StartBlockers
@@ -36,7 +38,8 @@ from raftd.ha.local.runner import Runner
 from raftd.ha.local.settings import Settings
 from raftd.ha.local.stopper import Stopper
 from raftd.ha.local.turns import RELOAD
-from raftd.ha.systemd.unit import unescaped
+from raftd.ha.local.uuids import Uuids
+from raftd.ha.systemd.mounts import mount_point
 from raftd.workloads.agents import Report
 from raftd.workloads.services import FAILED_CHECK
 from raftd.workloads.status import Status
@@ -84,6 +87,11 @@ class Agent:
         """The settings ask for fencing. `tenure.is_fenced` tells whether the fence is armed."""
         self.notifications = Notifications(self.name, settings, host, files)
         self._reporting = Reporting(settings, self.tenure, queue, host, files)
+        self.uuids = Uuids(self.runner, host, files)
+        self._machine = files.machine_id()
+        inspection = self._reporting.inspection
+        self._own = OwnSetup(settings, self.runner, self.blockers, inspection, self.uuids)
+        self.recorded = RecordedSet(self._own, self.tenure, queue, host, self._machine)
         self._persisting = PeriodicTask(host.etc, PERSIST_S, None)
         self._check = None if settings.check is None else Check(settings.check, host, files)
         self.standby_check: Check | None = None
@@ -129,9 +137,10 @@ class Agent:
         check = self.standby_check
         if self.tenure.may_be_running and self.runner.root.is_active:
             return Status.AILING if check is not None and check.failure else Status.RUNS
-        if check is not None and (check.failure or not check.has_passed):
+        veto = self.blockers.veto
+        if check is not None and (check.failure or not check.has_passed) and not veto:
             return Status.UNFIT
-        return self.eligibility.status(self.host.now(), self.blockers.found)
+        return self.eligibility.status(self.host.now(), self.blockers.found, veto)
 
     @property
     def is_last_resort(self) -> bool:
@@ -203,7 +212,13 @@ class Agent:
                 self.queue.publish_status(place, queue_status)
 
     def report(self, failure: str = "") -> None:
-        """Publish the agent's report if it has changed, and save the settings if that is due."""
+        """Publish the agent's report and the set's record if they have changed, and save the
+        settings if that is due."""
+        self.uuids.poll()
+        is_supervised = self.state in {State.RUNNING, State.RESTARTING, State.HELD}
+        if is_supervised and self.is_running:
+            self.recorded.update()
+        own_disks = self.recorded.other_file_systems if self.state is State.WAITING else ()
         has_failed_check = self.eligibility.failure.startswith(FAILED_CHECK)
         known = Report(
             failure=failure,
@@ -213,6 +228,10 @@ class Agent:
             awaited_holder=self.blockers.hold.awaited,
             check_series=self.history.last.series,
             missed_grace=self.history.last.missed_grace and has_failed_check,
+            obstacles=tuple(self.recorded.lacking_mounts),
+            local_data=tuple(map(mount_point, own_disks)),
+            machine=self._machine,
+            hazards=self._own.hazards,
         )
         if self.preflight is not None and self.state is State.WAITING:
             known = self.preflight.add_to(known)
@@ -232,7 +251,16 @@ class Agent:
         if self.is_running:
             blockers.clear()
             return
-        blockers.poll(wait, fences=self.fences, has_lock=has_lock)
+        blockers.check_files(wait)  # The vetoes depend on what this finds.
+        recorded = self.recorded
+        # A holder reads the records just before the start. Here it only needs to notice that a
+        # known veto has ended.
+        is_vetoed = bool(recorded.vetoes)
+        if (is_vetoed or not has_lock) and recorded.poll(is_urgent=is_vetoed):
+            self.release_claim(wait)
+        vetoes = recorded.vetoes
+        addresses = recorded.lacking_addresses
+        blockers.poll(wait, vetoes, addresses, fences=self.fences, has_lock=has_lock)
         for blocker in blockers.found:
             if blocker not in old_blockers:
                 self.host.log(f"<4>cannot start {self.name}: {blocker}")
@@ -245,6 +273,18 @@ class Agent:
         faults = set(blockers.found) - set(blockers.links)
         if old_faults and not faults:
             self.set_eligibility(Eligibility())
+
+    def may_release_claim(self, wait: Wait) -> bool:
+        """Return whether this host has a claim whose hazards have ended."""
+        if self.tenure.may_be_running or self.tenure.hold or not self.recorded.has_unreleased_claim:
+            return False
+        return self._stopper.disks.are_unused(wait)
+
+    def release_claim(self, wait: Wait) -> None:
+        """Let other hosts use the set's disks, if this host no longer does."""
+        if self.may_release_claim(wait):
+            with suppress(CallFailed):
+                self.recorded.release()
 
     def poll_commands(self) -> None:
         """Advance the notify command, and the health check if it runs on every host."""
@@ -323,6 +363,7 @@ class Agent:
             return
         if self._check is not None:
             self._check.close()
+        self.uuids.close()
         if not self._awaited_notify:
             self.notifications.clear_failure()
         self.runner.external.poll("")  # this ends its inspection
@@ -435,5 +476,5 @@ class Agent:
         users: list[str] = []
         if unit.endswith(".mount"):
             with suppress(OSError):
-                users = host.proc.call(lambda: host.users_of(f"/{unescaped(unit)}"), wait)
+                users = host.proc.call(lambda: host.users_of(mount_point(unit)), wait)
         return clean(f"{unit} (used by {', '.join(users)})") if users else unit

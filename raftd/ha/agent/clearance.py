@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from contextlib import suppress
 
 from raftd.errors import CallFailed
@@ -17,6 +18,8 @@ from raftd.workloads.status import Status
 
 BLOCKED_S = 3.0
 """After this time, a host that cannot start looks for a standby that could run the set instead."""
+RECORD_S = 5.0
+"""A set without data starts anyway if its holder cannot be recorded within this time."""
 
 
 class Clearance:
@@ -35,13 +38,17 @@ class Clearance:
         """The status to publish after another set was found to have one of the locks."""
         self._foreign_lock = ""
         """The lock for which `queue_status` was last set."""
+        self._record_by = math.inf
+        """When a set without data stops waiting for the write of its claim."""
+        self._has_read_uuids = True
+        """False if a shared disk cannot be identified until its storage helpers have run."""
         self._claimed: tuple[str, ...] | None = ()
         """The other locks that this host has acquired. None while it waits for any of them."""
 
     def obtain(self) -> None:
-        """Wait until this host is eligible, has all locks, and has recorded the set's disks."""
+        """Wait until this host is eligible, has all locks, and has committed its claim."""
         blocked_at = self._host.now() + BLOCKED_S
-        while not (self._prepare_start() and self.claim_locks() and self._confirm_disks()):
+        while not (self._prepare_start() and self.claim_locks() and self._confirm_record()):
             if self._host.now() >= blocked_at:
                 self._yield_to_last_resort()
                 self._yield_to_unblocked_standby()
@@ -75,28 +82,62 @@ class Clearance:
         self.queue_status = ""
         return False
 
-    def _confirm_disks(self) -> bool:
-        """Record the set's disks, and return False if a unit would start without a recorded disk.
+    def _confirm_record(self) -> bool:
+        """Commit this host's claim, and return False if that fails or the record forbids a start.
         A set that is partly running waits, because it must not be stopped for this."""
         agent = self._agent
         runner = self._runner
         if agent.is_running and runner.is_up:
             return True
-        if disks_in(runner.members):
+        if disks_in(runner.members) or runner.mounts.required:
             runner.update(self._wait)
             if runner.has_lost_a_mount:
                 agent.warn(agent.find_set(self._wait).refusal)
+                self._blockers.check_files(self._wait)
+        self._has_read_uuids = agent.is_running or agent.uuids.read_now(self._wait)
         try:
-            if self._blockers.disks.confirm():
-                # If the set has just changed, its locks must be claimed again first.
-                return runner.other_locks == self._claimed
-            reason = self._blockers.disks.vetoes[0]
+            reason = self._claim_data()
         except CallFailed as error:
-            reason = f"cannot read or write the record of its disks: {error}"
+            reason = f"cannot read or write the set's record: {error}"
+        if not reason:
+            # If the set has just changed, its locks must be claimed again first.
+            return runner.other_locks == self._claimed
         self._host.report_status(f"not starting {self._name}: {reason}")
         if agent.is_running:
             agent.watch(self._wait)
         return False
+
+    def _claim_data(self) -> str:
+        """Read the record, and commit the claim. Return why the set must not start, or an empty
+        string. Raises CallFailed."""
+        recorded = self._agent.recorded
+        recorded.read()
+        vetoes = recorded.lacking_storage if self._agent.is_running else recorded.vetoes
+        if vetoes:
+            return vetoes[0]
+        if self._tenure.margins.only_addresses and not recorded.record.needs.local_data:
+            return ""  # Clients need not wait for this write: `RecordedSet.update` follows.
+        self._record_by = min(self._record_by, self._host.now() + RECORD_S)
+        if self._host.now() >= self._record_by and not recorded.needs_claim:
+            return ""
+        return "" if recorded.confirm() else "its record or its lock has just changed"
+
+    def verify_disks(self) -> None:
+        """Mount the shared disks that could not be identified before, such as LVM or LUKS volumes,
+        and make sure that they have the set's data. Call this with an open guard, before the start.
+        """
+        agent = self._agent
+        if self._has_read_uuids or not self._runner.mounts.disks:
+            return
+        if not self._runner.mount_disks(self._wait):
+            failure = f"could not start ({self._runner.describe_failed_mount(self._wait)})"
+            raise Interrupt(Event.FAILED, f"{self._name} {failure}", failure)
+        agent.uuids.read_now(self._wait)
+        if agent.recorded.other_file_systems:
+            raise Interrupt(Event.YIELDED, f"not starting {self._name}: {agent.recorded.vetoes[0]}")
+        with suppress(CallFailed):  # Otherwise, `RecordedSet.update` records the new UUIDs.
+            agent.recorded.read()
+            agent.recorded.confirm()
 
     def _yield_to_last_resort(self) -> None:
         """Yield to a standby whose only fault is a failing check that is not required. The ranking

@@ -69,6 +69,7 @@ class Election:
             raise self._refusal
         if not self._is_elected:
             with suppress(CallFailed):
+                self._agent.recorded.drop()
                 self._agent.queue.drop_record()
 
     def finish(self) -> None:
@@ -179,6 +180,7 @@ class Election:
             agent.reload_if_requested()
             agent.wait()
             self._poll_set()
+            self._holder.isolation.release_old_claim()
         return Event.TERMINATED
 
     def _try_to_join(self) -> bool:
@@ -354,7 +356,7 @@ class Election:
     # ---- STOPPING and ENDING
 
     def _stop(self) -> Event:
-        """Stop the set, record the reason, and only then release the lock."""
+        """Stop the set, release the claim, record the reason, and only then release the lock."""
         why = self._interrupt
         self._host.report_status(str(why))
         if why.event is Event.TERMINATED:  # The set can keep serving during these calls.
@@ -362,6 +364,7 @@ class Election:
         # Without this limit, the set is killed only if the lease is about to expire.
         kill_after_s = self._tenure.margins.stop_time_s if why.event in URGENT else math.inf
         self._agent.stop(kill_after_s)
+        self._agent.release_claim(self._agent.wait)
         self._holder.record(why)
         if why.event in FAILURES or why.reason == Status.AILING:
             self._skip_unready_standbys()  # not earlier, because a failed set must stop first
@@ -377,6 +380,12 @@ class Election:
             with suppress(CallFailed):
                 self._holder.switchover.dequeue_unready()
 
+    def _release_claim(self) -> None:
+        """Release a claim that a previous process has left. No later agent may exist to do so."""
+        if self._agent.runner.units:  # Otherwise, the set has not been examined.
+            self._agent.recorded.poll(is_urgent=True)
+            self._agent.release_claim(self._agent.wait)
+
     def _end(self) -> Event:
         """Stop the set unless it is held, release the lease, and wait for the notify command."""
         tenure = self._tenure
@@ -384,6 +393,7 @@ class Election:
             self._host.log(f"stopping {self._name}: it must not run without the lock")
         if not tenure.hold:
             self._agent.stop()
+            self._release_claim()
         tenure.release()
         self._agent.notify()
         while self._agent.notifications.is_busy:

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from raftd.workloads.services import fields
-from raftd.workloads.status import Status
+from raftd.workloads.status import VETOED, Status
 
 MAX_RETRY_DELAY_S = 60.0
 FIRST_OFFER_DELAY_S = 10.0
@@ -44,8 +44,10 @@ class Eligibility(NamedTuple):
     is_offered: bool = False
     """The host appears as a working standby although it is broken."""
 
-    def status(self, now: float, blockers: Sequence[str]) -> str:
+    def status(self, now: float, blockers: Sequence[str], veto: str = "") -> str:
         """Return the status to publish in the queue."""
+        if veto:
+            return f"{Status.CANNOT_START}{VETOED}{veto}"
         if self.is_backing_off(now):
             return self.failure
         if blockers:

@@ -24,8 +24,6 @@ from raftd.ha.local.turns import MOVE
 from raftd.workloads.services import AGENT_STOPPED, WATCHDOG_DAEMON_STOPPED
 from raftd.workloads.status import Status
 
-RECORD_S = 5.0
-"""If the last holder cannot be recorded within this time, the set starts anyway."""
 STEADY_S = 5.0
 """A restart ends when the set has been up for this long, so a crash loop counts as one restart."""
 
@@ -87,7 +85,8 @@ class HolderStates:
         self._start_by = self._host.now() + START_S
         self._poll()
         self._clearance.obtain()
-        self._record_holder()
+        self.switchover.uses_preferences = False
+        self._check_lease()
         is_fenced = self._tenure.arm()
         # A set that is already running continues without the fence, and is reported as unfenced.
         if agent.fences and not is_fenced and not agent.is_running:
@@ -95,21 +94,6 @@ class HolderStates:
             raise Interrupt(Event.FAILED, f"{self._name} {failure}", failure)
         self._tenure.open_guard()
         return Event.CLEARED
-
-    def _record_holder(self) -> None:
-        """Record this host as the last holder before the start, which may change the data.
-
-        Addresses have no data, so their clients need not wait for this write: `record_start`
-        identifies their last holder."""
-        give_up_at = self._host.now() + RECORD_S
-        self.switchover.uses_preferences = False
-        is_needed = not self._agent.is_running and not self._tenure.margins.only_addresses
-        while is_needed and self._host.now() < give_up_at:
-            with suppress(CallFailed):
-                self._queue.record_holder(self._place)
-                break
-            self._tick()
-        self._check_lease()
 
     # ---- STARTING, RUNNING and RESTARTING
 
@@ -125,6 +109,7 @@ class HolderStates:
                 agent.standby_check.end_grace()
                 self._started_status = Status.AILING
         self._has_external_cause = bool(self._blockers.check_links())
+        self._clearance.verify_disks()
         self._health.start_set(self._tick)
         while not (self._monitor() and self._was_up):
             self._pause()
@@ -355,7 +340,7 @@ class HolderStates:
         """Fail over if the set is failing and a standby is eligible. Without such a standby, a
         failing set is better than none, so it stays."""
         failure = self._failure
-        if not failure:
+        if not failure or self._agent.recorded.must_stay:
             return
         candidates = self._queue.candidates()
         event = self._failure_event
@@ -379,6 +364,8 @@ class HolderStates:
         """Fail over if a standby confirms that it can take over. The standbys' statuses in the
         local node's store may be outdated, so they are not used."""
         self._check_lease()
+        if self._agent.recorded.must_stay:
+            return
         standby = self.isolation.poll_standby(allow_drained=not self._crashes.failure)
         reason = self._why_not_serving  # the check may have passed during the call
         if standby is None or not reason:

@@ -1,7 +1,7 @@
 """`Inspection`: the holder looks for local data, and a standby probes the holder's addresses.
 
-The results only go into the agent's report. The work has a thread of its own, for which no decision
-waits, and its errors leave the last results in place.
+The results go into the agent's report, and local data also into the set's record. The work has a
+thread of its own, for which no decision waits, and its errors leave the last results in place.
 """
 
 from __future__ import annotations
@@ -115,12 +115,17 @@ class Inspection:
         """Return the report with the known facts in its fields."""
         unreachable = self._values(Kind.UNREACHABLE)
         return report._replace(
-            local_data=self._values(Kind.LOCAL_DATA),
+            local_data=report.local_data or self._values(Kind.LOCAL_DATA),
             controls=self._values(Kind.CONTROL),
             ports=self._values(Kind.PORT),
             unreachable=unreachable,
             probed_lease=self._holder_lease if unreachable else 0,
         )
+
+    @property
+    def confirmed_data(self) -> tuple[str, ...]:
+        """The directories with local data that ROUNDS consecutive rounds have shown."""
+        return self._values(Kind.LOCAL_DATA) if len(self._recent) == ROUNDS else ()
 
     def _values(self, kind: Kind) -> tuple[str, ...]:
         return tuple(sorted(fact.value for fact in self._known if fact.kind is kind))
@@ -136,11 +141,14 @@ class Inspection:
 
     def _record(self, facts: Facts) -> None:
         """Add the result of a round, and update the known facts."""
+        is_first_verdict = len(self._recent) == ROUNDS - 1
         self._recent = [facts, *self._recent][:ROUNDS]
         seen_in_every_round = set.intersection(*self._recent)
         seen_in_any_round = set.union(*self._recent)
         has_enough_rounds = len(self._recent) == ROUNDS
         if has_enough_rounds:
+            if is_first_verdict:
+                self._known = set()
             # A single round can be wrong, so a fact appears or disappears only when all agree.
             seen_in_no_round = self._known - seen_in_any_round
             self._known = (self._known | seen_in_every_round) - seen_in_no_round
@@ -153,7 +161,7 @@ class Inspection:
     def _holder_work(self, runner: Runner) -> Callable[[], Facts]:
         """Return the thread's work for a round that finds local data, controls and ports."""
         host = self._host
-        units = [*runner.units, *runner.comparable]
+        moving_mounts = runner.mounts.moving
         active_units = [name for name, unit in runner.units.items() if unit.is_active]
         addresses = _addresses_of(active_units)
         pids_by_unit = []
@@ -165,7 +173,7 @@ class Inspection:
         def work() -> Facts:
             facts: Facts = set()
             if any(pids_by_unit):
-                paths = host.local_data(pids_by_unit, units)
+                paths = host.local_data(pids_by_unit, moving_mounts)
                 facts.update(Fact(Kind.LOCAL_DATA, path) for path in paths)
             if addresses:
                 controls, ports = host.controls(addresses)

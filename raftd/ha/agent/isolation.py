@@ -11,6 +11,7 @@ from contextlib import suppress
 
 from raftd.errors import CallFailed
 from raftd.ha.agent.agent import Agent
+from raftd.ha.agent.tenure_states import Claim
 
 CONFIRMATIONS = 2
 """A standby must confirm this many successive requests. A single confirmation can be the result of
@@ -65,12 +66,27 @@ class Isolation:
             with suppress(CallFailed):
                 self._queue.write()
 
+    def release_old_claim(self) -> None:
+        """Release the claim of a former lease through another member. Call this while the host
+        cannot join the queue, as after a boot behind a firewall."""
+        agent = self._agent
+        if not agent.recorded.poll() or not agent.may_release_claim(agent.wait):
+            return
+        lease = agent.recorded.record.claim.lease
+        # The call also revokes that lease, so the agent must not be about to resume it.
+        if lease != self._tenure.lease or self._tenure.position.claim is Claim.ABANDONED:
+            with suppress(CallFailed):
+                self._queue.hand_over(lease, "")
+
     def release(self, reason: str) -> None:
         """After the set has stopped, release the lock through another member if this node cannot.
         If that fails too, the lease expires. A non-empty `reason` is recorded for the move."""
         agent = self._agent
         assert not self._tenure.may_be_running
         if not (self._queue.has_failed_write or self._confirmations):
+            return
+        # The other member also releases this host's claim.
+        if agent.recorded.has_unreleased_claim and not agent.may_release_claim(agent.wait):
             return
         agent.notify()
         with suppress(CallFailed):

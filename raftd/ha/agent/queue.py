@@ -65,6 +65,13 @@ class _RollCall(_QuickCall[T]):
     wait_s = 0.5
 
 
+class _InstantCall(_QuickCall[T]):
+    """A call that takes no timeout, because the node responds from its memory."""
+
+    def within(self, seconds: float | None) -> Parameters:
+        return self.parameters
+
+
 class _PeerCall(Call[T]):
     """A call that other members carry out. Its success does not show that this node can write."""
 
@@ -198,9 +205,10 @@ class Queue:
             return set()  # only the leader's response shows which members are behind
         return {member["name"] for member in members if not why_not_ready(member)}
 
-    def cluster_id(self) -> str:
-        reply = self._do(_QuickCall(f"{NODE}.GetStatus", {}, dict))
-        return str(reply["status"]["cluster_id"])
+    def identity(self) -> tuple[str, str]:
+        """Return the name of the local node, and the ID of its cluster."""
+        reply = self._do(_InstantCall(f"{NODE}.GetVersion", {}, dict))
+        return reply["node"], reply.get("cluster_id") or ""
 
     def write(self, *operations: Put | Delete, only_if: Sequence[Compare] = ()) -> bool:
         """Run a transaction, and return whether its conditions were true."""
@@ -349,11 +357,6 @@ class Queue:
         self.write(*(Delete(place_of(unit, lease)) for unit in units))
 
     # ---- why the unit has moved
-
-    def record_holder(self, place: QueuePlace) -> None:
-        """Record this host as the last holder, unless it has lost the lock meanwhile."""
-        last_holder = Put(f"{HOLDERS}{self.unit}", self.own(place).node)
-        self.write(last_holder, only_if=[is_queued(self.unit, place.lease)])
 
     def record_start(self, place: QueuePlace) -> None:
         """Complete the record of the last move with this host as its destination."""

@@ -73,7 +73,7 @@ class RemoteHold:
         if self._read_for != (holder, place.lease):
             if not holder:  # the local node may be behind, so confirm that there is no hold
                 holder = self._holder(place, stale=False)
-            self._cluster_id = self._queue.cluster_id()
+            _, self._cluster_id = self._queue.identity()
             self._read_for = (holder, place.lease)
 
         record = self._record

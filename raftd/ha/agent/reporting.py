@@ -72,7 +72,7 @@ class Reporting:
         self._file_check = PeriodicTask(host.etc, POLL_S, "")
         """Why the settings file differs from the settings in use, or an empty string."""
         self._review = PeriodicTask(host.etc, REVIEW_S, _Review())
-        self._inspection = Inspection(queue, host)
+        self.inspection = Inspection(queue, host)
         self.uptime = Uptime(host, tenure)
         self._reviewed_units: list[str] | None = None
         """The set's units when `_in_effect` and `_check_warning` were last determined."""
@@ -112,7 +112,7 @@ class Reporting:
         report = known._replace(
             phase=phase,
             units=tuple(runner.comparable),
-            obstacles=blockers.in_files if is_running else blockers.found,
+            obstacles=(*blockers.in_files, *known.obstacles) if is_running else blockers.found,
             settings=warning,
             conflicts=self._conflicts(runner),
             fence=self._fence(state, blockers),
@@ -128,8 +128,8 @@ class Reporting:
             checks_disks=True,
             foreign_disks=tuple(sorted(blockers.foreign_disks)),
         )
-        self._inspection.poll(phase, runner)
-        report = self._inspection.add_to(report)
+        self.inspection.poll(phase, runner)
+        report = self.inspection.add_to(report)
         report = self._with_review(report, runner)
         if check is not None:
             report = self._with_check(report, check)

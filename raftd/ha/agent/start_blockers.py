@@ -7,57 +7,32 @@ start it, because the agent may be wrong about a program that a unit installs fo
 
 from __future__ import annotations
 
-import re
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from shlex import quote
-from typing import NamedTuple
 
 from raftd.ha.agent.member_addresses import MemberAddresses
 from raftd.ha.agent.queue import Queue
 from raftd.ha.agent.remote_hold import RemoteHold
-from raftd.ha.agent.required_disks import RequiredDisks
 from raftd.ha.base.background import PeriodicTask
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.wait import Wait
+from raftd.ha.local import service_commands
 from raftd.ha.local.dependencies import required, unloadable
 from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
 from raftd.ha.local.runner import Runner
+from raftd.ha.local.service_commands import ServiceCommand
 from raftd.ha.local.systemctl import Systemctl
+from raftd.ha.systemd.mounts import foreign_disks, without_replicated_disk
 from raftd.ha.systemd.unit import DISK, TRIGGERS, ip_of, unescaped
 from raftd.ha.systemd.unit_set import Graph, side_triggers
 
 POLL_S = 2.0
 NO_WATCHDOG_DAEMON = "it has fence = true, and no raftd-fence@ service works on this host"
 
-_COMMAND = re.compile(
-    r"^ExecStart(?:Pre)?=\{ path=(.+?) ; argv\[\]=((?s:.*?)) ; ignore_errors=(yes|no) ;",
-    re.MULTILINE,
-)
-_OTHER_FILES = (
-    "RootDirectory",
-    "RootImage",
-    "ExecSearchPath",
-    "BindPaths",
-    "BindReadOnlyPaths",
-    "MountImages",
-    "ExtensionImages",
-    "ExtensionDirectories",
-)
-"""A service with one of these settings does not find its programs where the agent looks."""
-_PACKAGED = ("/usr/bin/", "/usr/sbin/", "/usr/lib", "/bin/", "/sbin/", "/lib/")
-_DRBD = ("dev-drbd", "drbd@", "drbd-promote@")
 _VOLATILE = ("/run", "/tmp", "/var/run", "/dev")  # noqa: S108
-
-
-class _Command(NamedTuple):
-    """One ExecStart= or ExecStartPre= command of a service."""
-
-    path: str
-    line: str
-    may_fail: bool
 
 
 class StartBlockers:
@@ -90,7 +65,6 @@ class StartBlockers:
         """The required mounts, except those of replicated disks."""
         self.foreign_disks: set[str] = set()
         """The units through which the set uses DRBD resources that raftd does not manage."""
-        self.disks = RequiredDisks(runner, queue)
         self.hold = RemoteHold(queue, host, files)
         self.clear()
 
@@ -104,8 +78,16 @@ class StartBlockers:
         self.refusal: Failure | None = None
         """The veto as an error, if only a change of the configuration can remove it."""
 
-    def poll(self, wait: Wait, *, fences: bool, has_lock: bool) -> None:
-        """Update `found`, `links`, `veto` and `refusal`."""
+    def poll(
+        self,
+        wait: Wait,
+        record_vetoes: Sequence[str] = (),
+        lacking_addresses: Sequence[str] = (),
+        *,
+        fences: bool,
+        has_lock: bool,
+    ) -> None:
+        """Update `found`, `links`, `veto` and `refusal`. The lists come from `RecordedSet`."""
         self.check_files(wait)
         started = [unit.name for unit in self._runner.members if unit.starts]
         ips = [ip for name in started if (ip := ip_of(name))]
@@ -119,11 +101,7 @@ class StartBlockers:
         if fences and not self._files.has_watchdog_daemon():
             vetoes.append(NO_WATCHDOG_DAEMON)
         vetoes += [description for state, description in self._copies() if state != "current"]
-        # A holder reads the required disks just before the start. Here it only needs to notice
-        # that a known veto has ended.
-        if not has_lock or self.disks.vetoes:
-            self.disks.poll(self._host.now())
-        vetoes += self.disks.vetoes
+        vetoes += record_vetoes
 
         self.veto = vetoes[0] if vetoes else ""
         self.refusal = None
@@ -131,7 +109,7 @@ class StartBlockers:
             advice = "a floating address must be one that no host has"
             self.refusal = Failure(f"{conflicts[0]}: {advice}", ExitCode.REFUSED)
         self.links = self.check_links()
-        self.found = (*vetoes, *self.in_files, *self.links)
+        self.found = (*vetoes, *self.in_files, *self.links, *lacking_addresses)
 
     def check_links(self) -> tuple[str, ...]:
         """Return why this host cannot have each address of the set at the moment."""
@@ -210,13 +188,13 @@ class StartBlockers:
         programs: dict[str, list[str]] = {}
         for name, load_state in load_states.items():
             if name.endswith(".service") and load_state == "loaded":
-                properties[name] = self._show_commands(name, wait)
-                for path in _required_programs(properties[name]):
+                properties[name] = Systemctl(self._host).query(wait, *service_commands.show(name))
+                for path in service_commands.required_programs(properties[name]):
                     programs.setdefault(path, []).append(name)
 
         self._volatile = self._volatile_directories(graph, needed)
         own_services = [name for name in properties if name in runner.units]
-        own_commands = {name: _commands_in(properties[name]) for name in own_services}
+        own_commands = {name: service_commands.parse(properties[name]) for name in own_services}
         missing = self._examine(programs, own_commands, wait)
         texts = {name: self._texts(commands) for name, commands in own_commands.items()}
         runner.external.read(runner.members, texts)
@@ -255,37 +233,23 @@ class StartBlockers:
 
     def _find_foreign_disks(self, graph: Graph, needed: Collection[str]) -> None:
         """Find the units that depend on DRBD, but not on one of raftd's replicated disks."""
-        plain_units = []
-        for name in needed:
-            has_replicated_disk = any(unit.startswith(DISK) for unit in graph[name].requires)
-            if not has_replicated_disk:
-                plain_units.append(name)
+        plain_units = without_replicated_disk(graph, needed)
         self._plain_mounts = [name for name in plain_units if name.endswith(".mount")]
-        self.foreign_disks = set()
-        for name in plain_units:
-            if any(unit.startswith(_DRBD) for unit in graph[name].pulls):
-                self.foreign_disks.add(name)
-
-    def _show_commands(self, service: str, wait: Wait) -> str:
-        """Return a service's commands as `systemctl show` prints them. Each service needs its own
-        call, because a command line can look like the end of a unit's output."""
-        names = ",".join(("Id", "ExecStartPre", "ExecStart", *_OTHER_FILES))
-        return Systemctl(self._host).query(wait, "show", f"--property={names}", "--", service)
+        self.foreign_disks = foreign_disks(graph, needed)
 
     def _examine(
-        self, programs: Collection[str], own_commands: dict[str, list[_Command]], wait: Wait
+        self, programs: Collection[str], own_commands: dict[str, list[ServiceCommand]], wait: Wait
     ) -> list[str]:
         """Return what is missing, and read the local scripts of the set's own services.
 
         If a file system hangs, return the programs that were missing before."""
         # A script on one of the set's mounts is not read, because that could trigger an automount,
         # or wait for a lost disk.
-        volatile_prefixes = [f"{directory}/" for directory in self._volatile]
-        skipped_prefixes = (*_PACKAGED, *volatile_prefixes)
+        volatile_prefixes = tuple(f"{directory}/" for directory in self._volatile)
         script_paths = []
         for commands in own_commands.values():
-            paths = [command.path for command in commands if command.path.startswith("/")]
-            script_paths += [path for path in paths if not path.startswith(skipped_prefixes)]
+            paths = service_commands.local_programs(commands)
+            script_paths += [path for path in paths if not path.startswith(volatile_prefixes)]
 
         def read_files() -> tuple[list[str], dict[str, str]]:
             missing_now = self._find_missing(programs)
@@ -299,29 +263,13 @@ class StartBlockers:
             self._is_outdated = False
         return missing
 
-    def _texts(self, commands: list[_Command]) -> list[str]:
+    def _texts(self, commands: list[ServiceCommand]) -> list[str]:
         """Return a service's command lines, and the text of their scripts."""
         texts = []
         for command in commands:
             texts.append(command.line)
             texts.append(self._scripts.get(command.path, ""))
         return texts
-
-
-def _commands_in(properties: str) -> list[_Command]:
-    """Parse the output of `StartBlockers._show_commands`."""
-    return [
-        _Command(path, line, may_fail=ignore_errors == "yes")
-        for path, line, ignore_errors in _COMMAND.findall(properties)
-    ]
-
-
-def _required_programs(properties: str) -> list[str]:
-    """Return the programs that must exist on this host for a service to start."""
-    # systemd prints a property that is not set as NAME=, without a value.
-    if re.search(rf"^({'|'.join(_OTHER_FILES)})=.", properties, re.MULTILINE):
-        return []
-    return [command.path for command in _commands_in(properties) if not command.may_fail]
 
 
 def _unprepared_addresses(graph: Graph, started: Collection[str]) -> list[str]:

@@ -52,6 +52,10 @@ class Switchover:
         successor = placement.successor(
             place.lease, place.state, is_last_resort=agent.is_last_resort
         )
+        if successor is not None and agent.recorded.must_stay:
+            agent.recorded.read()  # An administrator may just have changed the record.
+            if agent.recorded.must_stay:  # The standby has not noticed that yet, or never will.
+                successor = None
         best_host = successor.node if successor else "this host"
         self._host.debug(f"{best_host} ranks first ({placement})", "rank")
         if successor is None:

@@ -22,6 +22,8 @@ class Mount(NamedTuple):
     is_writable: bool
     kind: str
     """The type of the file system, such as "ext4"."""
+    source: str
+    """The path of the block device, or any other text for a file system without one."""
 
 
 def read_mounts(process: str = "/proc/self") -> list[Mount]:
@@ -34,7 +36,7 @@ def _parse_mount(line: str) -> Mount:
     fields = line.split(" ")
     mount_id, _parent_id, device, root, directory, options = fields[:6]
     # The number of optional fields varies, and a hyphen marks their end.
-    kind = fields[fields.index("-") + 1]
+    kind, source, *_ = fields[fields.index("-") + 1 :]
     return Mount(
         id=mount_id,
         device=device,
@@ -42,6 +44,7 @@ def _parse_mount(line: str) -> Mount:
         directory=_decode_path(directory),
         is_writable=options.startswith("rw"),
         kind=kind,
+        source=_decode_path(source),
     )
 
 

@@ -16,7 +16,7 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.cluster.keys import below, revisions
 from raftd.ha.cluster.session import Session
 from raftd.ha.systemd.unit import elected_name, ip_of
-from raftd.workloads import agents, preferences, services
+from raftd.workloads import agents, preferences, services, set_records
 from raftd.workloads.keys import (
     AGENTS,
     DRAINED,
@@ -24,6 +24,7 @@ from raftd.workloads.keys import (
     MOVES,
     PREFERENCES,
     SERVICES,
+    SETS,
     UNITS,
     place_of,
     report_of,
@@ -54,6 +55,7 @@ class Survey:
         self.drained = set(below(session, DRAINED))
         self._preferences = below(session, PREFERENCES)
         self.units = units(session)
+        self._session = session
 
     def preference(self, unit: str) -> Preference:
         return preferences.decode(self._preferences.get(unit, ""))
@@ -78,7 +80,13 @@ class Survey:
         """Return whether the current holder will keep the unit."""
         if self.is_held(unit) or self.units[unit][0].status in {Status.STUCK, Status.PART}:
             return True
-        return services.better(self.units[unit], self.moves.get(unit), self.drained) is None
+        if services.better(self.units[unit], self.moves.get(unit), self.drained) is None:
+            return True
+        # A standby that ignores the record, or has yet to read it, still looks eligible.
+        if not self.units[unit][0].status.is_running:
+            return False
+        needs = below(self._session, f"{SETS}{unit}/").get("needs", "")
+        return bool(set_records.decode_needs(needs).pinned_data)
 
 
 def locks(session: Session, *, stale: bool = False) -> dict[str, list[Candidate]]:
@@ -189,10 +197,12 @@ def do(session: Session, call: Call[T]) -> T:
     return call.answer(reply)
 
 
-def forget(session: Session, name: str) -> bool:
+def forget(session: Session, name: str, *, keeps_needs: bool = False) -> bool:
     """Delete the records of a unit that has no agent, and return whether it had any. Raises
-    Failure, with the status COMPARE_FAILED if an agent has appeared or a record has changed."""
-    records = {}
+    Failure, with the status COMPARE_FAILED if an agent has appeared or a record has changed.
+
+    With `keeps_needs`, the set's needs and claim stay, for hosts whose agents are only absent."""
+    records = {} if keeps_needs else revisions(session, f"{SETS}{name}/")
     for prefix in (SERVICES, HOLDERS, PREFERENCES, MOVES):
         key = prefix + name
         if modified := revisions(session, key).get(key):

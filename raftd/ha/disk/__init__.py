@@ -6,7 +6,6 @@ The rules are in raftd.workloads.disk_rules. This package applies them on one ho
     replica       the replica daemon: attaches, reconnects, reports, and resolves frozen I/O
     monitor       watches the backing device and the files for the replica daemon
     release       kills the users of a disk, and unmounts or abandons it
-    namespaces    removes a disk's mounts from other mount namespaces
     nfs           takes a disk away from the kernel's NFS server
     nfs_review    compares the exports of a disk with the supported setup
     store         reads and writes the record

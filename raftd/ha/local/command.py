@@ -142,6 +142,13 @@ class SystemctlCommand(Command):
         return _read_and_close(self._output)
 
 
+def execute_blkid(device: str) -> None:
+    """Replace this child process with one whose output is the UUID of a device's file system."""
+    os.dup2(2, 1)
+    words = ["blkid", "--probe", "--match-tag=UUID", "--output=value", "--", device]
+    os.execv("/sbin/blkid", words)  # noqa: S606
+
+
 def execute_shell(script: str, **variables: str) -> None:
     """Replace this child process with a shell. The script is not on the shell's command line, where
     `pgrep -f` would find it and other users could read it."""

@@ -63,14 +63,7 @@ class ExternalWorkloads:
     def read(self, members: Sequence[SetUnit], commands: Mapping[str, Sequence[str]]) -> None:
         """Find the set's clients and slices, and update `spared`. `commands` has the start commands
         and scripts of each service."""
-        clients_by_service = {}
-        for member in members:
-            clients: list[Client] = []
-            for text in commands.get(member.name, ()):
-                clients += clients_in(text)
-            if clients:
-                clients_by_service[member.name] = clients
-        self._clients = clients_by_service
+        self._clients = _clients_by_service(members, commands)
         self._slices = {member.name: member.group for member in external_slices(members)}
         self._spare(self._without_processes())
 
@@ -80,26 +73,9 @@ class ExternalWorkloads:
     def problems(self) -> tuple[str, ...]:
         """Why a workload could outlive the lock, with a sentence for each reason. The results of
         the last inspection are reported only if the command lines reveal no problem."""
-        sentences = []
-        for service, clients in (self._clients or {}).items():
-            for client in clients:
-                problem = self._placement_problem(client) or _restart_problem(client)
-                if problem:
-                    sentences.append(f"{service} runs `{client}` {problem}")
-        if not sentences:
-            sentences = self._observed
+        sentences = _problems(self._clients or {}, self._slices) or self._observed
         distinct_sentences = dict.fromkeys(sentences)
         return tuple(clean(sentence) for sentence in distinct_sentences)
-
-    def _placement_problem(self, client: Client) -> str:
-        """Return why the client's workload is certainly not in the set, or an empty string."""
-        if client.stays_in_service:
-            return ""
-        if not self._slices:
-            return "and its set has no separate slice for what that starts"
-        if client.slice is not None and client.slice not in self._slices:
-            return f"without --cgroup-parent={min(self._slices)}"
-        return ""
 
     def poll(self, since: str) -> None:
         """Examine the running workload, if that is due. This never waits. `since` is the start
@@ -214,13 +190,53 @@ class ExternalWorkloads:
 
     def _may_survive_kill(self, clients: Sequence[Client], *, is_stopping: bool) -> bool:
         """Return whether a workload of these clients may be outside the set's control groups."""
-        if self._observed or any(self._placement_problem(client) for client in clients):
+        if self._observed or any(_placement_problem(client, self._slices) for client in clients):
             return True
         if not is_stopping:
             return False
         # If the command line does not reveal the slice, only processes in a slice can prove it.
         with_unknown_slice = [client for client in clients if client.slice is None]
         return self._is_missing_from_slices(with_unknown_slice)
+
+
+def problems_in(members: Sequence[SetUnit], commands: Mapping[str, Sequence[str]]) -> list[str]:
+    """Return the problems that the command lines reveal. The arguments are as for `read`."""
+    slices = [member.name for member in external_slices(members)]
+    return _problems(_clients_by_service(members, commands), slices)
+
+
+def _clients_by_service(
+    members: Sequence[SetUnit], commands: Mapping[str, Sequence[str]]
+) -> dict[str, list[Client]]:
+    clients_by_service = {}
+    for member in members:
+        clients: list[Client] = []
+        for text in commands.get(member.name, ()):
+            clients += clients_in(text)
+        if clients:
+            clients_by_service[member.name] = clients
+    return clients_by_service
+
+
+def _problems(clients_by_service: Mapping[str, list[Client]], slices: Collection[str]) -> list[str]:
+    sentences = []
+    for service, clients in clients_by_service.items():
+        for client in clients:
+            problem = _placement_problem(client, slices) or _restart_problem(client)
+            if problem:
+                sentences.append(f"{service} runs `{client}` {problem}")
+    return sentences
+
+
+def _placement_problem(client: Client, slices: Collection[str]) -> str:
+    """Return why the client's workload is certainly not in the set, or an empty string."""
+    if client.stays_in_service:
+        return ""
+    if not slices:
+        return "and its set has no separate slice for what that starts"
+    if client.slice is not None and client.slice not in slices:
+        return f"without --cgroup-parent={min(slices)}"
+    return ""
 
 
 def _restart_problem(client: Client) -> str:

@@ -21,7 +21,9 @@ from raftd.ha.base.log import Log
 from raftd.ha.base.notifier import Notifier
 from raftd.ha.base.plain_files import overwrite, remove, text_of
 from raftd.ha.base.signals import BlockedSignals
-from raftd.ha.local.command import Command, HookCommand, SystemctlCommand
+from raftd.ha.local.command import Command, HookCommand, SystemctlCommand, execute_blkid
+from raftd.ha.local.disk_processes import clear_disk, mounts_of
+from raftd.ha.local.service_commands import script
 from raftd.ha.local.settings import load
 from raftd.ha.local.turns import Turns
 from raftd.ha.systemd.local_data import directories
@@ -38,7 +40,6 @@ _FLUSH_S = 1.0
 _JOIN_S = 0.02
 _STATUS_LENGTH = 1000
 """systemd ignores a notification of more than 4 KiB."""
-_SCRIPT_BYTES = 1 << 16
 _SPARED = "/run/raftd-elect/{}.spared"
 """A line for each service in `ExternalWorkloads.spared`: its name, and 1 or 0."""
 
@@ -83,9 +84,11 @@ class Host:
     monotonic = staticmethod(time.monotonic)
     """systemd's clock. Unlike `now`, it excludes the time during which the host is suspended."""
     users_of = staticmethod(users_of)
+    mounts_of = staticmethod(mounts_of)
     local_data = staticmethod(directories)
     controls = staticmethod(controls)
     settings = staticmethod(load)
+    script = staticmethod(script)
 
     def join_threads(self) -> bool:
         """Wait briefly for the other threads, and return whether they are idle. An exec would wait
@@ -166,6 +169,14 @@ class Host:
     def fork_hook(self, work: Callable[[], object]) -> Command:
         """Run a function in a child process that writes to the journal."""
         return HookCommand(work)
+
+    def read_uuid(self, device: str) -> Command:
+        """Start a child process whose output is the UUID of the file system on a block device."""
+        return Command(lambda: execute_blkid(device))
+
+    def clear_disk(self, source: str, directory: str, set_directories: Collection[str]) -> Command:
+        """Start a child process that kills the users of a shared disk."""
+        return HookCommand(lambda: clear_disk(source, directory, set_directories))
 
     def processes(self, group: str) -> list[int]:
         """Return the PIDs in a control group and its descendants."""
@@ -280,17 +291,6 @@ class Host:
                 overwrite(path, text.encode())
             else:
                 remove(path)
-
-    def script(self, program: str) -> str:
-        """Return the beginning of a program if it is a script, and otherwise an empty string."""
-        with suppress(OSError):
-            file = os.open(program, os.O_RDONLY | os.O_NONBLOCK)
-            try:
-                if os.pread(file, 2, 0) == b"#!":
-                    return os.read(file, _SCRIPT_BYTES).decode(errors="replace")
-            finally:
-                os.close(file)
-        return ""
 
     def remove_address(self, unit: str, group: str) -> bool:
         """Remove an address without systemd, and return whether it is gone. SIGKILL would not

@@ -18,17 +18,19 @@ from raftd.ha.base.mount_table import read_mounts
 from raftd.ha.base.plain_files import DRBD_MAJOR, names_in, text_of
 from raftd.ha.fence.files import FenceFiles
 from raftd.ha.systemd.unit import TRIGGERS, disk_of
-from raftd.ha.systemd.unit_set import ALIAS, NEEDS_A_PATH
+from raftd.ha.systemd.unit_set import ALIAS, BIND_MOUNTS, NEEDS_A_PATH
 
 PERMANENT_UNITS = "/etc/systemd/system"
 RUNTIME_UNITS = "/run/systemd/system"
 _PACKAGED_UNITS = "/lib/systemd/system"
+_GENERATED_UNITS = "/run/systemd/generator"
 _NAMES_A_UNIT = re.compile(r"^\s*(?:PartOf|Unit|Service)\s*=(.*)", re.MULTILINE)
 _ALIASES = re.compile(r"^\s*Alias\s*=(.*)", re.MULTILINE)
 _NEEDS_A_PATH = re.compile(
     r"^\s*(?:RequiresMountsFor|(?:Working|Root|State|Cache|Logs)Directory)\s*=|\.mount\b",
     re.MULTILINE,
 )
+_BINDS = re.compile(r"^\s*(?:Options|Type)\s*=\s*(?:.*,)?r?bind\s*(?:,|$)", re.MULTILINE)
 _SEARCH_PATH = ("/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin")
 """The directories in which systemd looks for a program that has no absolute path."""
 _MAC = re.compile(r"(?:[0-9a-f]{2}:){5}[0-9a-f]{2}")
@@ -39,6 +41,9 @@ _INVOCATION = "invocation:"
 class HostFiles(FenceFiles):
     """The part of `Files` that only reads. `_name` is the elected unit, and `_top` is a prefix for
     paths, which is empty except in tests."""
+
+    def machine_id(self) -> str:
+        return text_of(f"{self._top}/etc/machine-id").strip() or "unknown"
 
     # ---- programs, devices and addresses
 
@@ -155,7 +160,17 @@ class HostFiles(FenceFiles):
                 text = _unit_text(f"{self._top}{directory}/{entry}")
                 for key in _hint_keys(unit, text):
                     units_by_key.setdefault(key, set()).add(unit)
+        units_by_key[BIND_MOUNTS] = self._bind_mounts()
         return units_by_key
+
+    def _bind_mounts(self) -> set[str]:
+        """Return the mounts that a unit file or fstab defines as bind mounts."""
+        texts: dict[str, str] = {}
+        for directory in (_PACKAGED_UNITS, _GENERATED_UNITS, RUNTIME_UNITS, PERMANENT_UNITS):
+            for entry in names_in(f"{self._top}{directory}"):
+                if entry.endswith((".mount", ".mount.d")):  # A later directory takes precedence.
+                    texts[entry] = _unit_text(f"{self._top}{directory}/{entry}")
+        return {entry.removesuffix(".d") for entry, text in texts.items() if _BINDS.search(text)}
 
 
 def _unit_text(path: str) -> str:

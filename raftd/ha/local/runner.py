@@ -21,6 +21,7 @@ from raftd.ha.local.host import Host
 from raftd.ha.local.set_files import SetFiles
 from raftd.ha.local.set_state import SetState
 from raftd.ha.local.systemctl import CHANGING_S, Systemctl
+from raftd.ha.systemd.mounts import Mounts, find_mounts
 from raftd.ha.systemd.storage import Storage, find_storage
 from raftd.ha.systemd.unit import Unit, full_name, service_for
 from raftd.ha.systemd.unit_set import (
@@ -29,6 +30,7 @@ from raftd.ha.systemd.unit_set import (
     comparable,
     external_slices,
     is_replicated,
+    is_shared_disk,
     mount_users,
     other_locks,
 )
@@ -59,6 +61,9 @@ class Runner(SetState):
         """The locks that the set needs in addition to the lock of its elected unit."""
         self.comparable: list[str] = []
         """The names of the set's units in a form that other hosts can compare with their own."""
+        self.mounts = Mounts()
+        self._sources: dict[str, str] = {}
+        """What each of the `Mounts.identifiable` and `Mounts.contested` mounts."""
         self.former: list[SetUnit] = []
         """The addresses and disks that have left the set, but remain members until they stop."""
         self.generation: int | None = None
@@ -155,6 +160,10 @@ class Runner(SetState):
             saved.read(wait, generation)
 
         self.comparable = comparable(graph, members)
+        self.mounts = find_mounts(graph, members)
+        self._sources = {
+            name: graph[name].what for name in (*self.mounts.identifiable, *self.mounts.contested)
+        }
         guards = {unit.name for unit in (*members, *storage.guarded)} | users.keys()
         shares_more = any(name not in self.storage.shared for name in storage.shared)
         if is_first:
@@ -199,7 +208,7 @@ class Runner(SetState):
             self._sharers[name] = self._files.invocation(name)
 
     def _still_running(self, members: list[SetUnit], graph: Graph, others: Sets) -> list[SetUnit]:
-        """Return the addresses and replicated disks that were removed from the unit's file but
+        """Return the addresses and disks that were removed from the unit's file but
         are still running. No other host can use them until they have stopped here.
 
         `members` is the newly discovered set, and `self.members` is still the previous one. A unit
@@ -207,12 +216,19 @@ class Runner(SetState):
         in_a_set = {member.name for member in members}
         for other_members in others.values():
             in_a_set.update(member.name for member in other_members)
+
+        def is_disk(mount: str) -> bool:
+            if is_replicated(graph[mount]):
+                return True
+            # A shared disk that a member still needs has become a mount of the host.
+            is_needed = any(mount in graph[member.name].pulls for member in members)
+            return is_shared_disk(graph, mount) and not is_needed
+
         removed = []
         for member in self.members:
             if member.name in in_a_set:
                 continue
-            is_disk = member.role == "mount" and is_replicated(graph[member.name])
-            if is_disk or member.role == "address":
+            if member.role == "address" or (member.role == "mount" and is_disk(member.name)):
                 removed.append(member._replace(starts=False))
         return [member for member in removed if not graph[member.name].has_ended]
 
@@ -223,6 +239,10 @@ class Runner(SetState):
         shows that the previous process was running the set."""
         files = self._files
         return [member for member in former if member.role == "mount" or files.permits()]
+
+    def source_of(self, mount: str) -> str:
+        """Return the block device of one of the set's shared disks."""
+        return self.units[mount].what if mount in self.units else self._sources[mount]
 
     @property
     def has_lost_a_mount(self) -> bool:
@@ -258,6 +278,13 @@ class Runner(SetState):
 
     def _current_invocations(self) -> list[str]:
         return [self._files.invocation(member.name) for member in self.members]
+
+    def mount_disks(self, wait: Wait) -> bool:
+        """Start only the shared disks and their helpers, and return whether all are mounted."""
+        disks = [name for name in self.mounts.required if name in self.mounts.disks]
+        self.systemctl.run(wait, "start", "--", *self.storage.early_services, *disks)
+        self.update(wait)
+        return all(self.units[name].is_active for name in disks)
 
     def start(self, wait: Wait) -> None:
         """Forget the history of the previous run, and ask systemd to start the set."""
@@ -401,6 +428,13 @@ class Runner(SetState):
         string."""
         started = [member.name for member in self.members if member.starts]
         return failed_dependency(self.known_graph(wait), started)
+
+    def describe_failed_mount(self, wait: Wait) -> str:
+        """Describe why `mount_disks` has failed."""
+        disks = [name for name in self.mounts.required if name in self.mounts.disks]
+        name = next(name for name in disks if not self.units[name].is_active)
+        own_failure = f"{name} {self.units[name].how_stopped(was_active=False)}"
+        return self.find_failed_dependency(wait) or own_failure
 
     def _has_failed(self, member: SetUnit, *, was_up: bool) -> bool:
         """Return whether this member's state counts as a failure of the set. `was_up` is true if

@@ -15,6 +15,7 @@ from raftd.ha.base.background import IO_TIMEOUT_S
 from raftd.ha.base.wait import Wait
 from raftd.ha.local.host import Host
 from raftd.ha.local.runner import Runner
+from raftd.ha.local.shared_disks import SharedDisks
 from raftd.ha.local.stop_order import deadlocked
 from raftd.ha.local.systemctl import CHANGING_S
 from raftd.ha.systemd.storage import in_stop_order
@@ -33,6 +34,7 @@ class Stopper:
     def __init__(self, runner: Runner, host: Host) -> None:
         self._runner = runner
         self._host = host
+        self.disks = SharedDisks(runner, host)
         self._own: dict[str, list[int]] = {}
         """The processes that each spared service had before its stop began."""
         self._verify_at = 0.0
@@ -48,8 +50,9 @@ class Stopper:
             runner.refresh(wait)
         remaining = [member for member in runner.members if runner.is_remaining(member)]
         if all(member.role == "mount" for member in remaining):
+            self.disks.stop_users(wait)
             self._stop(remaining, wait)
-        left = self._left_of(runner.members)
+        left = self._left_of(runner.members) or self.disks.clear(wait)
         if left:
             return left
         self._stop_helpers(wait)
@@ -125,13 +128,13 @@ class Stopper:
         therefore repeated only for these members:
 
         * A socket, which may have started a service for each connection since the last discovery.
-        * A mount that a unit outside the set may need by now, so that it must stay mounted. A
-          fenced set unmounts it regardless."""
+        * A mount that a unit outside the set may need by now, so that it must stay mounted. That
+          applies neither to a shared disk nor to a fenced set."""
         if member.name.endswith(".socket"):
             return True
-        if not member.name.endswith(".mount"):
-            return False
         runner = self._runner
+        if not member.name.endswith(".mount") or member.name in runner.mounts.disks:
+            return False
         mount = runner.units[member.name]
         outside_users = {*mount.pulled_by, *mount.triggers}
         outside_users -= {unit.name for unit in runner.members}
@@ -230,6 +233,7 @@ class Stopper:
             if member.name.startswith(ADDRESS):
                 self._host.remove_address(member.name, member.group)
         self._kill_helpers()
+        self.disks.kill_users()
         for member in kept:
             if member.name in spared:
                 self._kill_spared_service(member, timeout_s, was_empty=spared[member.name])

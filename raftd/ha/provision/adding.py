@@ -3,26 +3,22 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from raftd.ha.base.background import IO_TIMEOUT_S
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.programs import JOB_S, ProgramFailed, run
 from raftd.ha.cluster import survey
 from raftd.ha.cluster.session import Session
 from raftd.ha.local.files import Files
 from raftd.ha.local.settings import are_addresses
-from raftd.ha.provision.conflicts import in_child
 from raftd.ha.provision.own_files import OwnFiles
 from raftd.ha.provision.plan import Plan, agent_unit
+from raftd.ha.provision.safety import Safety
 from raftd.ha.provision.trials import is_up
-from raftd.ha.systemd.local_data import directories
-from raftd.ha.systemd.processes import Groups
 from raftd.ha.systemd.storage import find_storage
 from raftd.ha.systemd.unit import query
 from raftd.ha.systemd.unit_set import Graph, lock_names, mount_users
@@ -169,19 +165,9 @@ def _stop_former_addresses(plan: Plan) -> None:
     raise Failure(f"the agent of {plan.unit} has not noticed the change: see `raftctl doctor`")
 
 
-def local_data(plan: Plan) -> list[str]:
-    """Return the directories in which the set's running processes keep data on this host, or an
-    empty list if the search fails. It runs in a child process, because reading /proc can hang."""
-
-    def print_directories() -> None:
-        pids = [Groups().processes(member.group) for member in plan.members if member.starts]
-        os.write(2, "\n".join(directories(pids, plan.names)).encode())
-
-    status, output = in_child(print_directories, IO_TIMEOUT_S)
-    return output.splitlines() if status == 0 else []
-
-
-def holders_data(session: Session, plan: Plan, holder: Candidate, node: str) -> list[str]:
+def holders_data(
+    session: Session, plan: Plan, safety: Safety, holder: Candidate, node: str
+) -> list[str]:
     """Return the directories in which the holder keeps local data. `node` is this host's node.
 
     If this host is the holder, its processes are examined directly. Otherwise, or if that finds
@@ -191,7 +177,7 @@ def holders_data(session: Session, plan: Plan, holder: Candidate, node: str) -> 
     if holder.node == node:
         # A service that has just started gets a moment to open its files.
         for _ in polls(1.0 if plan.starts_agent else 0.1):
-            if data := local_data(plan):
+            if data := safety.inspect():
                 if plan.starts_agent:
                     _wait_for_reported_data(session, plan.unit, holder)
                 return data
@@ -200,7 +186,7 @@ def holders_data(session: Session, plan: Plan, holder: Candidate, node: str) -> 
 
 def _wait_for_reported_data(session: Session, name: str, holder: Candidate) -> None:
     """Wait a limited time until a new holder's agent has reported its local data. The command on
-    the next host can warn about that data only if it finds the report."""
+    the next host can refuse because of that data only if it finds the report."""
     for _ in polls(_FIRST_REPORT_S):
         if report(session, name, holder).local_data:
             return

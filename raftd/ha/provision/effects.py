@@ -27,7 +27,7 @@ def dropped(plan: Plan) -> list[str]:
         lost_keys = [key for key in plan.old_table["check"] if key not in plan.table["check"]]
         # If the kind of the check changes, as from tcp to http, the set still has a check.
         lost_settings += [f"check.{key}" for key in lost_keys if key not in KINDS]
-    return sorted(_dropped_ips(plan)) + lost_settings
+    return sorted(dropped_ips(plan)) + lost_settings
 
 
 def prevent_losses(plan: Plan) -> None:
@@ -35,7 +35,7 @@ def prevent_losses(plan: Plan) -> None:
     # Only --exclusive drops `required = false`, which makes the check stricter.
     losses = [name for name in dropped(plan) if name != "check.required"]
     if OwnFiles(plan.unit).settings in plan.kept:
-        losses = sorted(_dropped_ips(plan))  # The administrator's own file decides the settings.
+        losses = sorted(dropped_ips(plan))  # The administrator's own file decides the settings.
     if losses:
         refuse(
             f"{plan.unit} is already set up on this host, and this command would drop"
@@ -45,7 +45,7 @@ def prevent_losses(plan: Plan) -> None:
         )
 
 
-def _dropped_ips(plan: Plan) -> set[str]:
+def dropped_ips(plan: Plan) -> set[str]:
     """Return the IP addresses that leave the set. One whose prefix length or interface changes gets
     another unit, but stays in the set."""
     former_ips = {ip_of(unit) for unit in plan.former}
@@ -99,7 +99,7 @@ def prevent_outage(plan: Plan, failure: str | None) -> None:
     check = plan.settings.check
     if check is None or not plan.changes:
         return
-    for ip in _dropped_ips(plan):
+    for ip in dropped_ips(plan):
         if re.search(rf"\b{re.escape(ip)}\b", check.target):
             refuse(
                 f"the check needs {ip}, which would be dropped: change it too, or use --force,"

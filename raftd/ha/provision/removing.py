@@ -282,7 +282,7 @@ class Removal:
             queue = survey.units(self._session).get(self._name, [])
             if not queue:
                 try:
-                    survey.forget(self._session, self._name)
+                    survey.forget(self._session, self._name, keeps_needs=bool(self.unreachable))
                 except Failure as failure:
                     if failure.code != ExitCode.COMPARE_FAILED:
                         raise

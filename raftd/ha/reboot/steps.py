@@ -8,22 +8,36 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from enum import Enum, auto
 from typing import TYPE_CHECKING
 
+from raftd.client import calls
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import findings
 from raftd.ha.cluster.session import Session, fetch_status
-from raftd.ha.cluster.survey import why_needed
+from raftd.ha.cluster.survey import do, why_needed
 from raftd.ha.reboot import comeback, turns, work
 from raftd.ha.reboot.this_host import CHECKS, Postponed, RebootHost
 from raftd.workloads.finding_codes import Effect
+from raftd.workloads.keys import BLOCKED_REBOOTS
 from raftd.workloads.reboots import Turn, is_overdue
 
 if TYPE_CHECKING:
     from raftd.ha.cluster.responses import Status
 
 _PAUSE_S = 1.0
+_LOCAL_DATA = "service-local-data"
+_NO_FAILOVER = {_LOCAL_DATA, "service-no-standby"}
+
+
+class OnLocalData(Enum):
+    """What to do if the reboot would interrupt a service that cannot leave this host."""
+
+    REFUSE = auto()
+    REPORT = auto()
+    """Postpone the reboot, and cause a finding, because nobody reads the output."""
+    ACCEPT = auto()
 
 
 class Steps:
@@ -34,8 +48,10 @@ class Steps:
         drain: Callable[[], object],
         undrain: Callable[[], object],
         say: Callable[[str, str], None],
+        on_local_data: OnLocalData = OnLocalData.REFUSE,
     ) -> None:
         """`say` reports progress. It takes an event name for programs and a message for people."""
+        self._on_local_data = on_local_data
         self._session = session
         self._host = host
         self._drain = drain
@@ -144,10 +160,27 @@ class Steps:
         status = self._status()
         if "findings" not in status:  # the daemon is still raftd 0.1
             return why_needed(self._session, name)
-        for each in status["findings"]:
-            if each["blocks_reboot"]:
-                return f"{findings.message(each)}; run `raftctl doctor` for a suggested fix"
+        blocking = [finding for finding in status["findings"] if finding["blocks_reboot"]]
+        pinned = [finding["subject"] for finding in blocking if finding["code"] == _LOCAL_DATA]
+        if pinned and self._on_local_data is not OnLocalData.ACCEPT:
+            return self._block_for_data(name, pinned)
+        for finding in blocking:
+            is_accepted = finding["subject"] in pinned and finding["code"] in _NO_FAILOVER
+            if not is_accepted:
+                return f"{findings.message(finding)}; run `raftctl doctor` for a suggested fix"
         return None
+
+    def _block_for_data(self, name: str, units: list[str]) -> str:
+        """Refuse the reboot, or report the reason and return it. Waiting would not end it."""
+        reason = (
+            f"the reboot would interrupt {' and '.join(units)}, whose data is on a local disk of"
+            " this host: run `raftctl reboot --accept-outage` when that outage is acceptable"
+        )
+        if self._on_local_data is OnLocalData.REFUSE:
+            raise Failure(f"refused: {reason}", ExitCode.REFUSED)
+        boot = self._host.boot_id().replace("-", "")
+        do(self._session, calls.put(f"{BLOCKED_REBOOTS}{name}", boot, None))
+        return reason
 
     def _release(self, turn: Turn) -> None:
         # An administrator may have drained the host since `turn` was read.

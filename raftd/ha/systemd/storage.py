@@ -40,6 +40,8 @@ class Storage(NamedTuple):
     """Maps each other helper or created device to a set or running unit that also needs it."""
     devices: Sequence[str] = ()
     """The paths of the devices that must exist before the set starts."""
+    early_services: Sequence[str] = ()
+    """The services that prepare the mounts, but that the set's other units start."""
 
     @property
     def helpers(self) -> list[SetUnit]:
@@ -90,7 +92,17 @@ def find_storage(
         guarded=[SetUnit(name, HELPER, group=units[name].group) for name in own],
         shared={name: users[name] for name in sorted(candidates & users.keys())},
         devices=sorted(map(path_of, devices.expected)),
+        early_services=_early_services(graph, started, stack),
     )
+
+
+def _early_services(graph: StorageGraph, started: set[str], stack: set[str]) -> Sequence[str]:
+    """Return the services of the stack that start with the set, but not with its mounts alone."""
+    mounts = {name for name in started if name.endswith(".mount")}
+    with_set = graph.units.pulled(started - mounts, ())
+    with_mounts = graph.providers(mounts)
+    services = [name for name in (stack & with_set) - with_mounts if name.endswith(".service")]
+    return tuple(name for name in sorted(services) if graph.may_provide(name))
 
 
 def in_stop_order(helpers: Sequence[SetUnit], units: Mapping[str, Unit]) -> list[SetUnit]:

@@ -24,7 +24,7 @@ _NAMES = (
     *("ControlGroup", "Slice", "Type", "RemainAfterExit", "FragmentPath", "Triggers"),
     *("TriggeredBy", "ConditionResult", "ConditionTimestamp", "Before", "MainPID", "ControlPID"),
     *("ActiveEnterTimestampMonotonic", "DropInPaths", *_PULLS, *_PULLED_BY, *_STOPS_WITH, *_STOPS),
-    *("After", "DefaultDependencies", "What", "InactiveExitTimestampMonotonic"),
+    *("After", "DefaultDependencies", "What", "Options", "InactiveExitTimestampMonotonic"),
 )
 
 
@@ -83,6 +83,10 @@ class Unit(NamedTuple):
     """DefaultDependencies=no: the unit is designed to start before file systems are mounted."""
     what: str = ""
     """The source of a mount. While the mount is active, this is the kernel's name for it."""
+    file_system: str = ""
+    """The type of a mount's file system."""
+    options: tuple[str, ...] = ()
+    """A mount's options. While the mount is active, these are the kernel's."""
     began_s: float = 0.0
     """When the unit's last start began, on the monotonic clock."""
 
@@ -244,6 +248,8 @@ def _unit(block: str) -> Unit:
         after=names("After"),
         is_early=values["DefaultDependencies"] == "no",
         what=values["What"],
+        file_system=values["Type"] if values["What"] else "",
+        options=tuple(values["Options"].split(",")),
         began_s=_seconds(values["InactiveExitTimestampMonotonic"]),
     )
 

@@ -6,7 +6,8 @@
     trigger    a socket, timer or path that starts a member
     triggered  a service that a trigger in the set starts
     mount      a mount that a member needs, and no other running, enabled or elected unit needs.
-               The mount of a replicated disk always belongs to the set, with its raftd-disk@
+               The mount of a replicated disk always belongs to the set, with its raftd-disk@.
+               The mount of a shared disk belongs to the set even while other units use it
 
 Other dependencies are not in the set. They may run on every host, except for the storage helpers
 that storage.py finds. A unit *pulls* the units that it starts, as with Wants= or Requires=.
@@ -24,6 +25,11 @@ ALIAS = "Alias="
 """The hint with this prefix and a name lists the units that have that name as an alias."""
 NEEDS_A_PATH = "RequiresMountsFor="
 """The hint with this key lists the units that may need a mount."""
+BIND_MOUNTS = "Options=bind"
+"""The hint with this key lists the bind mounts. systemd shows an active one like any other mount of
+its device."""
+_BLOCK_DEVICES = ("/dev/", "UUID=", "LABEL=", "PARTUUID=", "PARTLABEL=")
+_CLUSTER_FILE_SYSTEMS = {"gfs2", "ocfs2", "gpfs", "lustre"}
 _BOOT = {
     *("sysinit.target", "basic.target", "multi-user.target", "graphical.target"),
     *("local-fs.target", "remote-fs.target", "sockets.target", "timers.target", "paths.target"),
@@ -215,6 +221,21 @@ def is_replicated(unit: Unit) -> bool:
     return any(name.startswith(DISK) for name in (unit.id, *unit.requires))
 
 
+def is_bind_mount(graph: Graph, name: str) -> bool:
+    has_option = not {"bind", "rbind"}.isdisjoint(graph[name].options)
+    return has_option or name in graph.hints.get(BIND_MOUNTS, ())
+
+
+def is_shared_disk(graph: Graph, name: str) -> bool:
+    """Return whether a unit mounts a block device that must not be mounted on two hosts. Whether
+    other hosts see the same device is unknown, so a local disk counts too."""
+    unit = graph[name]
+    is_on_device = unit.what.startswith(_BLOCK_DEVICES) or "loop" in unit.options
+    if not is_on_device or is_replicated(unit) or is_bind_mount(graph, name):
+        return False
+    return "ro" not in unit.options and unit.file_system not in _CLUSTER_FILE_SYSTEMS
+
+
 def disks_in(members: Iterable[SetUnit]) -> dict[str, str]:
     """Return the names of a set's replicated disks, and when each is mounted."""
     disks = {}
@@ -252,7 +273,8 @@ def _belongs_to_host(graph: Graph, mount: str, members: Collection[str]) -> bool
     if is_replicated(unit):
         return False
     # The timer of a backup may use NFS on every host, but must not mount the holder's disk.
-    is_on_disk = any(name.startswith(("dev-", "systemd-fsck@")) for name in unit.requires)
+    needs_device = any(name.startswith(("dev-", "systemd-fsck@")) for name in unit.requires)
+    is_on_disk = needs_device or is_shared_disk(graph, mount)
     return graph.starts_at_boot(mount, members, counts_triggers=not is_on_disk)
 
 
@@ -270,7 +292,11 @@ def _own_mounts(
         outside_users = {*mount.pulled_by, *mount.triggers} - mounts - set(members)
         if not outside_users.isdisjoint(others):
             return True
-        if fences:  # A fenced set stops the running users together with the mount.
+        # The running users stop together with a shared disk, and with each mount that needs one.
+        needs_shared_disk = any(
+            is_shared_disk(graph, disk) for disk in mounts & {name, *mount.requires}
+        )
+        if fences or needs_shared_disk:
             return False
         running_users = {user for user in outside_users if not graph[user].has_ended}
         if not running_users:

@@ -5,7 +5,8 @@ receives no log entries. Its own state is then outdated, so it sends two request
 
 * `find_standby` asks whether their hosts can take over. Each member responds only for its own host,
   and only after it has committed and applied a test write.
-* `release` asks one member to revoke the lease, after the set has stopped.
+* `release` asks one member to release the lease's claim of the set's disks and to revoke the lease,
+  after the set has stopped.
 
 Mutual exclusion depends on neither response. Nodes of raftd 0.6.0 and earlier ignore both requests.
 """
@@ -31,7 +32,7 @@ from raftd.scheduler.future import Future
 from raftd.state_machine.kv import commands, queries
 from raftd.state_machine.kv.queries import Claim, Claims
 from raftd.wire.client_messages import Handover, HandoverResult, ReportRequest, ReportResponse
-from raftd.workloads import services
+from raftd.workloads import services, set_records
 from raftd.workloads.keys import DRAINED, HOLDS, SERVICES, UNITS, place_of
 from raftd.workloads.status import Status
 
@@ -98,6 +99,8 @@ class Handovers:
 
     async def _respond(self, sender: str, request: Handover) -> ReportResponse:
         result, queue = await self._evaluate(sender, request)
+        if result != "held" and request.action == "release":
+            await self._release_claim(sender, request)
         if result == "yes" and request.action == "release":
             await self._revoke(queue[0], request)
         elif result == "yes":
@@ -131,6 +134,25 @@ class Handovers:
                 return True
         return False
 
+    async def _release_claim(self, sender: str, request: Handover) -> None:
+        """Clear the hazards of the claim that the lease has made, even if the lease has expired."""
+        if self._core.health.wrong_state is not None:
+            return
+        items = {key: await self._get(key) for key in set_records.keys_read(request.unit)}
+        cluster_id = self._core.disk.identity.cluster_id.hex()
+        record = set_records.load(request.unit, items.get, cluster_id)
+        claim = record.claim
+        if record.is_claim_unknown or (claim.node, claim.lease) != (sender, request.lease):
+            return
+        changes = record.released().changes(record)
+        puts = [commands.Put(key.encode(), value.encode()) for key, value in changes.items()]
+        unchanged = [
+            commands.Compare(key.encode(), "modified", "=", revision)
+            for key, revision in record.revisions.items()
+        ]
+        if puts:
+            await self._write(commands.Txn(tuple(unchanged), tuple(puts)))
+
     async def _revoke(self, holder: Claim, request: Handover) -> None:
         """Record why the holder gives its set up, and revoke the holder's lease."""
         # A move or drain that has closed the lease has also recorded the real reason.
@@ -150,8 +172,11 @@ class Handovers:
         return claims.claims
 
     async def _exists(self, key: str) -> bool:
+        return await self._get(key) is not None
+
+    async def _get(self, key: str) -> queries.Item | None:
         response = await self._read(commands.Get(key.encode()))
-        return bool(queries.decode_items(response).items)
+        return next(iter(queries.decode_items(response).items), None)
 
     async def _read(self, query: queries.Query) -> bytes:
         return await self._reads.read(queries.encode(query), stale=False, timeout=TIMEOUT_S)

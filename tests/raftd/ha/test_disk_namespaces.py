@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from raftd.ha.disk.namespaces import evict
+from raftd.ha.local.namespaces import evict
 
 _KINDS = {
     "private": ("--mount", "true"),

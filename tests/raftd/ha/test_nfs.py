@@ -42,7 +42,7 @@ def _server(host, monkeypatch):
     monkeypatch.setattr(settings, "DIRECTORY", str(host.top))
     monkeypatch.setattr(os, "geteuid", os.getuid)  # the owner of the settings file
     mounts = [
-        Mount("1", "147:100", "/", "/export/bound", is_writable=True, kind="ext4"),
+        Mount("1", "147:100", "/", "/export/bound", is_writable=True, kind="ext4", source=""),
         Mount("2", "8:1", "/", "/home", is_writable=True, kind="ext4"),
     ]
     monkeypatch.setattr(nfs, "read_mounts", lambda: mounts)

@@ -49,7 +49,6 @@ def test_deleting_a_move_request_keeps_a_newer_request(queue):
 @pytest.mark.parametrize(
     ("key", "record"),
     [
-        pytest.param(LAST_HOLDER, lambda queue, place: queue.record_holder(place), id="holder"),
         pytest.param(LAST_MOVE, lambda queue, place: queue.record_start(place), id="start"),
         pytest.param(LAST_MOVE, lambda queue, place: queue.record_stop(place, "why"), id="stop"),
     ],

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import random
 
 import pytest
 
+from raftd.workloads.keys import needs_of
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_nodes import NODES
 from tests.raftd.ha.agent.steps import hold, move_request, report, seeds, three
@@ -20,12 +22,17 @@ def results(world):
     return [bool(report(world, holder.node).local_data), *blames]
 
 
+def accept_local_data(world):
+    world.put(needs_of(world.unit), json.dumps({"accepted": ["local-data"]}))
+
+
 def set_faults(machine, is_faulty):
     machine.is_filtered, machine.local_data = is_faulty, ["/var/lib/app"] * is_faulty
 
 
 def test_local_data_and_unreachable_addresses_are_reported_until_the_set_moves(three):
     world = three()
+    accept_local_data(world)
     set_faults(world["node1"], True)
     world.run(30)
     assert results(world) == [True] * 3

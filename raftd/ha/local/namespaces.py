@@ -1,4 +1,4 @@
-"""`evict`: removes a disk's mounts from other mount namespaces, where they prevent a demotion."""
+"""`evict`: removes a disk's mounts from other mount namespaces, which would keep it in use."""
 
 # ruff: noqa: PTH102, PTH106, PTH115, PTH116 - each move would wait for pathlib
 
@@ -12,7 +12,7 @@ from contextlib import suppress
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.mount_table import Mount, read_mounts
 from raftd.ha.base.plain_files import names_in
-from raftd.ha.disk.drbd import run
+from raftd.ha.base.programs import run
 
 # nsenter would run the namespace's own umount as root, which the namespace's owner can replace.
 _UNMOUNT = """import ctypes, os, sys
@@ -46,15 +46,20 @@ def evict(device: str, directory: str, kill: Callable[[str], None]) -> None:
                 kill(pid)
 
 
-def _namespaces(device: str, directory: str) -> Iterator[tuple[list[str], bool]]:
-    """Yield the processes of each other namespace with the device, and whether it has only a copy
-    of the host's mount. A container may have a volume at the same path, but has another root."""
+def processes() -> list[list[str]]:
+    """Return the PIDs in each mount namespace."""
     found: dict[str, list[str]] = {}
     for pid in filter(str.isdecimal, names_in("/proc")):
         with suppress(OSError):
             found.setdefault(os.readlink(f"/proc/{pid}/ns/mnt"), []).append(pid)
+    return list(found.values())
+
+
+def _namespaces(device: str, directory: str) -> Iterator[tuple[list[str], bool]]:
+    """Yield the processes of each other namespace with the device, and whether it has only a copy
+    of the host's mount. A container may have a volume at the same path, but has another root."""
     own_roots = _root_file_systems(read_mounts())
-    for pids in found.values():
+    for pids in processes():
         if "1" in pids or str(os.getpid()) in pids:
             continue
         mounts = read_mounts(f"/proc/{pids[0]}")

@@ -1,0 +1,67 @@
+"""`OwnSetup`: collects what the agent knows about its set, for the comparison with the record."""
+
+from __future__ import annotations
+
+from raftd.ha.agent.inspection import Inspection
+from raftd.ha.agent.start_blockers import StartBlockers
+from raftd.ha.local.runner import Runner
+from raftd.ha.local.settings import Settings
+from raftd.ha.local.setup import hazards_of, setup_of
+from raftd.ha.local.uuids import Uuids
+from raftd.ha.systemd.unit_set import disks_in
+from raftd.workloads.set_records import Setup
+
+
+class OwnSetup:
+    def __init__(
+        self,
+        settings: Settings,
+        runner: Runner,
+        blockers: StartBlockers,
+        inspection: Inspection,
+        uuids: Uuids,
+    ) -> None:
+        self._settings = settings
+        self._runner = runner
+        self._blockers = blockers
+        self._inspection = inspection
+        self._uuids = uuids
+
+    @property
+    def replicated_disks(self) -> dict[str, str]:
+        return disks_in(self._runner.members)
+
+    @property
+    def hazards(self) -> tuple[str, ...]:
+        """What could stay in use after the lease has expired, unless the set is fenced."""
+        runner = self._runner
+        return hazards_of(runner.mounts, self._blockers.foreign_disks, runner.external.problems)
+
+    @property
+    def starts_fenced(self) -> bool:
+        """Whether the set starts only when the fence is armed."""
+        return self._settings.margins.fences
+
+    def for_start(self) -> Setup:
+        """Return the setup with which the set would start."""
+        return self._setup(inactive_mounts=(), is_fenced=self.starts_fenced)
+
+    def while_running(self, *, is_fenced: bool) -> Setup:
+        """Return the setup of the running set. A mount counts only while it is mounted."""
+        inactive = [name for name, unit in self._runner.units.items() if not unit.is_active]
+        return self._setup(inactive_mounts=tuple(inactive), is_fenced=is_fenced)
+
+    def _setup(self, inactive_mounts: tuple[str, ...], *, is_fenced: bool) -> Setup:
+        mounts = self._runner.mounts
+        mounts = mounts._replace(
+            required=[mount for mount in mounts.required if mount not in inactive_mounts],
+            moving=[mount for mount in mounts.moving if mount not in inactive_mounts],
+        )
+        return setup_of(
+            self._runner.members,
+            mounts,
+            self._settings,
+            self._uuids.known,
+            hazards=() if is_fenced else self.hazards,
+            local_data=self._inspection.confirmed_data,
+        )

@@ -1,0 +1,215 @@
+"""`RecordedSet`: compares this host's set with the cluster's records, and keeps them up to date.
+
+The records are the set's needs and claim (raftd.workloads.set_records), and the entries for its
+replicated disks (raftd.workloads.disk_users). A holder uses them in this order:
+
+1. `confirm` reads them with the lock, and commits the claim before anything starts.
+2. `update` records changes while the set runs.
+3. `release` clears the claim's hazards after the set has stopped, and before the lock is released.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from raftd.client.values import Compare, Delete, Put
+from raftd.errors import CallFailed
+from raftd.ha.agent.own_setup import OwnSetup
+from raftd.ha.agent.queue import Queue, is_queued
+from raftd.ha.agent.tenure import Tenure
+from raftd.ha.local.host import Host
+from raftd.workloads import disk_users, keys, services, set_records, vetoes
+from raftd.workloads.set_records import Claimant, SetRecord
+
+POLL_S = 5.0
+"""How often the records are read. A start does not rely on that: see `confirm`."""
+VETOED_POLL_S = 1.0
+"""How often the records are read while they forbid a start, or a write must be retried."""
+
+
+class RecordedSet:
+    def __init__(
+        self, own: OwnSetup, tenure: Tenure, queue: Queue, host: Host, machine: str
+    ) -> None:
+        self._own = own
+        self._tenure = tenure
+        self._queue = queue
+        self._host = host
+        self._claimant = Claimant("", machine, "")
+        self._identified_lease: int | None = None
+        """The lease for which `_claimant` was read. A lease outlives no change of the cluster."""
+        self.record = SetRecord(queue.unit)
+        self._disk_entries: dict[str, str] = {}
+        self._revision = -1
+        """The store's revision just before the records were read."""
+        self._is_claimant_active = False
+        """The lease in another host's claim has the lock, so that host will release its claim."""
+        self._read_at = -POLL_S
+        self._write_at = 0.0
+        """`update` does not retry a failed write before this time."""
+
+    # ---- what the records mean for this host, as of the last read
+
+    @property
+    def lacking_mounts(self) -> list[str]:
+        return vetoes.lacking_mounts(self.record, self._own.for_start())
+
+    @property
+    def lacking_storage(self) -> list[str]:
+        """A veto for each recorded replicated disk or mount that this host's set lacks."""
+        disks = disk_users.lacking(self._disk_entries, self._own.replicated_disks)
+        return [disk_users.advice(self._queue.unit, disk) for disk in disks] + self.lacking_mounts
+
+    @property
+    def vetoes(self) -> list[str]:
+        """All reasons why the records forbid a start on this host."""
+        setup = self._own.for_start()
+        messages = self.lacking_storage + vetoes.lacking_safeguards(self.record, setup)
+        messages += vetoes.without_data(self.record, setup, self._claimant)
+        if self._tenure.has_lock or not self._is_claimant_active:
+            messages += vetoes.in_use_elsewhere(self.record, setup, self._claimant)
+        return messages
+
+    @property
+    def lacking_addresses(self) -> list[str]:
+        return vetoes.lacking_addresses(self.record, self._own.for_start())
+
+    @property
+    def other_file_systems(self) -> list[str]:
+        return vetoes.other_file_systems(self.record, self._own.for_start())
+
+    @property
+    def must_stay(self) -> bool:
+        """Whether only this host has the set's data."""
+        return bool(self.record.data_node) and self.record.claim.is_of(self._claimant)
+
+    @property
+    def has_unreleased_claim(self) -> bool:
+        record = self.record
+        is_own = record.claim.is_of(self._claimant) and not record.is_claim_unknown
+        return is_own and bool(record.claim.in_use)
+
+    @property
+    def needs_claim(self) -> bool:
+        """Whether a start without a committed claim could damage or lose data."""
+        setup = self._own.for_start()
+        has_disks = bool(setup.mounts or self._own.replicated_disks)
+        return self.record.protects_data or has_disks or bool(setup.hazards)
+
+    # ---- reading
+
+    def poll(self, *, is_urgent: bool = False) -> bool:
+        """Read the records if that is due, and return whether they were read."""
+        interval_s = VETOED_POLL_S if is_urgent else POLL_S
+        if self._host.now() < self._read_at + interval_s:
+            return False
+        self._read_at = self._host.now()
+        with suppress(CallFailed):
+            self.read()
+            return True
+        return False
+
+    def read(self) -> None:
+        """Read the records from the local node, unless its store is unchanged. Raises CallFailed.
+
+        When this host acquires the lock, its node has applied everything that was written before.
+        Later changes are covered by the conditions of `_write`."""
+        queue = self._queue
+        if self._identified_lease != self._tenure.lease:
+            node, cluster = queue.identity()
+            self._claimant = self._claimant._replace(node=node, cluster=cluster)
+            self._identified_lease = self._tenure.lease
+            self._revision = -1
+        prefix = keys.disks_of(queue.unit)
+        page = queue.page(prefix)
+        if page.revision == self._revision:
+            return
+        record = set_records.load(queue.unit, queue.get, self._claimant.cluster)
+        is_active = False
+        if record.claim.in_use and not record.claim.is_of(self._claimant):
+            candidates = services.merge_hold(queue.candidates())
+            is_active = bool(candidates) and candidates[0].lease == record.claim.lease
+            if not is_active:
+                # The host may have released its claim and its lock between the two reads.
+                latest = set_records.load(queue.unit, queue.get, self._claimant.cluster)
+                is_active = latest.claim != record.claim
+                record = latest
+        self.record = record
+        self._is_claimant_active = is_active and not record.is_claim_unknown
+        self._disk_entries = {
+            item.key.removeprefix(prefix): item.value.decode(errors="replace")
+            for item in page.items
+        }
+        self._revision = page.revision
+
+    # ---- writing
+
+    def confirm(self) -> bool:
+        """Commit this host's claim before a start. Return False if this host has lost the lock, or
+        if the record has changed since `read`. Raises CallFailed.
+
+        The caller has the locks of the replicated disks. Their entries are written again, so that a
+        concurrent `raftctl disks separate` either sees those locks or fails its comparison."""
+        unit = self._queue.unit
+        own = self._own
+        # A mount removes local data from the record only in `update`, when it has been mounted.
+        setup = own.for_start()._replace(moving=())
+        lease = self._tenure.lease
+        record = self.record.claimed(self._claimant, lease, setup, is_fenced=own.starts_fenced)
+        more = [
+            Put(keys.disks_of(unit) + disk, when) for disk, when in own.replicated_disks.items()
+        ]
+        if record.claim != self.record.claim:
+            more.append(Put(f"{keys.HOLDERS}{unit}", self._claimant.node))
+        return self._write(record, more, lock_lease=lease)
+
+    def update(self) -> None:
+        """Bring the record in line with the set that is running here."""
+        self.poll()
+        if self._revision < 0 or self._host.now() < self._write_at:
+            return
+        if self._running_record() == self.record:
+            return
+        self._write_at = self._host.now() + VETOED_POLL_S
+        with suppress(CallFailed):
+            self.read()
+            self._write(self._running_record(), [], self._tenure.hold or self._tenure.lease)
+
+    def _running_record(self) -> SetRecord:
+        tenure = self._tenure
+        setup = self._own.while_running(is_fenced=tenure.is_fenced)
+        return self.record.claimed(self._claimant, tenure.lease, setup, is_fenced=tenure.is_fenced)
+
+    def release(self) -> None:
+        """Clear the hazards of this host's claim. The caller has made sure that they have ended.
+        Raises CallFailed."""
+        self.read()
+        if self.has_unreleased_claim and self._write(self.record.released(), []):
+            self._host.debug("released the claim", "claim")
+
+    def drop(self) -> None:
+        """Delete a record that protects nothing, if the queue is empty. Raises CallFailed.
+
+        Any other record stays for the hosts whose agents are only absent."""
+        self.read()
+        record = self.record
+        if record.protects_data or record.needs.accepted or self._queue.candidates():
+            return
+        unit = self._queue.unit
+        deletes = [Delete(keys.needs_of(unit)), Delete(keys.claim_of(unit))]
+        self._queue.write(*deletes, only_if=self._unchanged())
+
+    def _write(self, record: SetRecord, more: list[Put], lock_lease: int = 0) -> bool:
+        """Replace the record, unless it has changed or `lock_lease` has left the queue."""
+        conditions = self._unchanged()
+        if lock_lease:
+            conditions.append(is_queued(self._queue.unit, lock_lease))
+        puts = [Put(key, value) for key, value in record.changes(self.record).items()]
+        self._read_at = -POLL_S  # Even a write that fails may take effect.
+        is_written = self._queue.write(*puts, *more, only_if=conditions)
+        if is_written:
+            self.record = record
+        return is_written
+
+    def _unchanged(self) -> list[Compare]:
+        return [Compare(key, modified=revision) for key, revision in self.record.revisions.items()]

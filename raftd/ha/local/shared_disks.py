@@ -1,0 +1,100 @@
+"""`SharedDisks`: takes a set's shared disks away from their other users when the set stops.
+
+Another host mounts a disk as soon as the stop is complete. A successful unmount does not prove that
+the disk is unused, because a bind mount or a container can keep its file system mounted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from raftd.ha.base.background import IO_TIMEOUT_S
+from raftd.ha.base.text import clean
+from raftd.ha.base.wait import Wait
+from raftd.ha.local.command import Command
+from raftd.ha.local.host import Host
+from raftd.ha.local.runner import Runner
+from raftd.ha.systemd.mounts import mount_point
+
+
+class SharedDisks:
+    def __init__(self, runner: Runner, host: Host) -> None:
+        self._runner = runner
+        self._host = host
+        self._killers: dict[str, Command] = {}
+        """The child process that kills the users of each disk."""
+
+    def stop_users(self, wait: Wait) -> None:
+        """Before the unmount, stop the units that require a disk, and kill all other users."""
+        runner = self._runner
+        mounted = self._mounted()
+        if not mounted:
+            return
+        dependents: set[str] = set()
+        for disk in mounted:
+            dependents.update(runner.units[disk].pulled_by)
+        graph = runner.known_graph(wait)
+        graph.load(dependents)
+        running = [name for name in sorted(dependents - mounted) if not graph[name].has_ended]
+        users = [name for name in running if not mounted.isdisjoint(graph[name].requires)]
+        if users:
+            runner.systemctl.run(wait, "stop", "--", *users)
+        self._kill_and_wait(mounted, wait)
+
+    def clear(self, wait: Wait) -> list[str]:
+        """After the unmount, kill what still uses a disk. Describe the disks that stay in use."""
+        disks = self._runner.mounts.disks
+        if in_use := self._in_use(disks, wait):
+            self._kill_and_wait(in_use, wait)
+            in_use = self._in_use(disks, wait)
+        return [clean(f"{disk} (still mounted {where})") for disk, where in in_use.items()]
+
+    def are_unused(self, wait: Wait) -> bool:
+        """Return whether none of the disks that the set needs is mounted on this host."""
+        mounts = self._runner.mounts
+        return not self._in_use([*mounts.disks, *mounts.contested], wait)
+
+    def kill_users(self) -> None:
+        """Begin to kill the users of the mounted disks. This never waits."""
+        self._kill(self._mounted())
+
+    def _mounted(self) -> set[str]:
+        runner = self._runner
+        return {disk for disk in runner.mounts.disks if not runner.units[disk].has_ended}
+
+    def _in_use(self, disks: Iterable[str], wait: Wait) -> dict[str, str]:
+        """Return where each disk is still mounted. A file system that the host also mounts at boot,
+        such as that of a btrfs subvolume, is the host's own, and does not count."""
+        places = {}
+        for disk in disks:
+            device, directories = self._host.mounts_of(self._runner.source_of(disk))
+            if not device:
+                continue
+            graph = self._runner.graph(wait)  # systemctl accepts a mount point for a mount's name.
+            others = [path for path in directories if path != mount_point(disk)]
+            if "/" in others or any(graph.starts_at_boot(path) for path in others):
+                continue
+            places[disk] = f"on {directories[0]}" if directories else "in another mount namespace"
+        return places
+
+    def _kill_and_wait(self, disks: Iterable[str], wait: Wait) -> None:
+        self._kill(disks)
+        give_up_at = self._host.now() + IO_TIMEOUT_S
+        while self._reap() and self._host.now() < give_up_at:
+            wait()
+
+    def _kill(self, disks: Iterable[str]) -> None:
+        runner = self._runner
+        self._reap()
+        directories = [mount_point(name) for name in runner.units if name.endswith(".mount")]
+        for disk in sorted(disks):
+            if disk not in self._killers:
+                source = runner.source_of(disk)
+                self._killers[disk] = self._host.clear_disk(source, mount_point(disk), directories)
+
+    def _reap(self) -> bool:
+        """Collect the child processes that have exited, and return whether any are left."""
+        for disk, killer in list(self._killers.items()):
+            if killer.has_exited():
+                self._killers.pop(disk).close()
+        return bool(self._killers)
