@@ -107,7 +107,8 @@ def test_hosts_that_have_missed_a_change_are_pointed_out(servers):
 def test_a_standby_is_not_removed_while_a_timer_would_mount_the_holders_disk(servers):
     first, second, _ = servers.values()
     for host in (first, second):
-        sets.install(host, DISK_UNITS)
+        for name, text in DISK_UNITS.items():
+            host.write(f"{UNITS}/{name}", text)
         host.sh("systemctl enable --now raftd-elect@db")
         host.until(f"raftctl units show db | grep -E '{host.name}: (runs|waits)'")
     second.sh("systemctl enable --now dump.timer")

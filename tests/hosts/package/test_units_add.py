@@ -142,6 +142,7 @@ def test_a_service_is_removed_only_where_that_is_safe(servers):
     second.sh("systemctl enable --now app")
     assert "starts at boot" in refused(second, "remove app")
     second.sh("systemctl disable app; raftctl units hold app")
+    second.until("test -e /etc/raftd/elected/app.service.holder")  # `refused` compares the files.
     assert "maintenance mode" in refused(second, "remove app")
     assert "maintenance mode" in refused(first, "add app --replace")
     second.sh("raftctl units resume app")
