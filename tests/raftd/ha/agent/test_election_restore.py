@@ -71,7 +71,7 @@ def test_a_standby_that_cannot_read_the_cluster_id_does_not_start(world):
     def fail():
         raise NoQuorum("the node does not respond")
 
-    world["node2"].agent.queue.cluster_id = fail
+    world["node2"].agent.queue.identity = fail
     world["node3"].stop_elect()
     restore_without_the_holder(world)
     assert ([*world.states()], starts(world)) == (["node2"], 1)

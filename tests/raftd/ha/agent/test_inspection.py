@@ -45,6 +45,7 @@ def test_local_data_and_unreachable_addresses_are_reported_until_the_set_moves(t
 @pytest.mark.parametrize("seed", seeds(2))
 def test_lasting_changes_are_reported_within_a_minute_and_brief_ones_never(three, seed):
     world, chance = three(), random.Random(seed)
+    accept_local_data(world)
     move_request(world, node := chance.choice(NODES))
     world.run(chance.uniform(15, 45))
     for is_faulty in (True, False):
