@@ -83,6 +83,16 @@ def needs_disks(options: argparse.Namespace) -> bool:
     return any(troubles.TROUBLES.get(names[0]) == "memory-pressure" for names in hands)
 
 
+def accept_risks(lab: Lab) -> None:
+    """Each command fails until the set's first agent has joined the queue."""
+    host = lab.hosts[lab.upgraded_hosts()[0]]
+    for shape in lab.shapes:
+        if shape.accepted:
+            command = f"raftctl units record {shape.unit} --accept {shape.accepted}"
+            lab.step(f"{host.name}: {command}")
+            host.until(command)
+
+
 def start_agents(lab: Lab) -> None:
     agents = [each.agent for each in lab.shapes]
     keeper = [shapes.KEEPER] if any(each.is_fenced for each in lab.shapes) else []
@@ -98,6 +108,7 @@ def start_agents(lab: Lab) -> None:
 
     with ThreadPoolExecutor() as pool:
         list(pool.map(start_some, nodes))
+        accept_risks(lab)
         list(pool.map(enable_all, nodes))
     check_healing(lab)
     lab.longest_recovery_s = 0

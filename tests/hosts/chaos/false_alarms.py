@@ -10,9 +10,11 @@ from tests.hosts.chaos.shapes import SHAPES
 from tests.hosts.package.findings import SETUP_CODES, Finding
 
 
-def is_intended(finding: Finding) -> bool:
-    """Return whether the finding describes the test's setup: each host has its own database."""
-    return (finding["code"], finding["subject"]) == ("service-local-data", SHAPES["mariadb"].unit)
+def is_intended(finding: Finding, *, is_upgraded: bool) -> bool:
+    """Return whether a host's finding describes the test's setup."""
+    if finding["code"] == "service-local-data" and finding["subject"] == SHAPES["mariadb"].unit:
+        return not is_upgraded  # raftd 0.7 does not know that the risk has been accepted.
+    return False
 
 
 class FalseAlarms:
@@ -27,6 +29,7 @@ class FalseAlarms:
             self._justified["next-start-fails"] = now
 
     def check(self, node: str, findings: Iterable[Finding], now: float) -> None:
-        for each in findings:
-            if now > self._justified.get(each["code"], now) + RECOVERY_S and not is_intended(each):
-                raise Violation(f"{node} reports a false alarm: {each}")
+        """`findings` must not include the intended ones."""
+        for finding in findings:
+            if now > self._justified.get(finding["code"], now) + RECOVERY_S:
+                raise Violation(f"{node} reports a false alarm: {finding}")

@@ -292,10 +292,15 @@ class Lab:
             self._reported[shape.name] = time.monotonic()
 
     def _check_alarms(self) -> None:
-        for node, host in self.hosts.items():
+        for node in self.hosts:
             if node not in self.situation.troubled | self.situation.off:
                 with suppress(subprocess.TimeoutExpired):  # A trouble has begun meanwhile.
-                    self._alarms.check(node, findings_of(host), time.monotonic())
+                    self._alarms.check(node, self._unintended_findings(node), time.monotonic())
+
+    def _unintended_findings(self, node: str) -> list[dict[str, Any]]:
+        is_upgraded = node in self.upgraded_hosts()
+        findings = findings_of(self.hosts[node])
+        return [each for each in findings if not is_intended(each, is_upgraded=is_upgraded)]
 
     def findings(self, node: str) -> list[dict[str, Any]]:
         """Empty if the host says OK. A LINGERING finding would hide each wrong OK meanwhile."""
@@ -306,6 +311,6 @@ class Lab:
         if check.returncode == 0:
             return []
         if check.returncode == 1:
-            found = [each for each in findings_of(host) if not is_intended(each)]
+            found = self._unintended_findings(node)
             return [each for each in found if each["code"] not in self.tolerated]
         return [{"code": "no-status", "cause": check.stdout + check.stderr}]

@@ -47,6 +47,8 @@ class Shape(NamedTuple):
     """The slice of its container, below machine.slice."""
     setup: str = ""
     """A script that each host runs once, before the agents start."""
+    accepted: str = ""
+    """A risk that the administrator accepts in the set's record."""
 
     def __hash__(self) -> int:
         return hash(self.name)
@@ -146,6 +148,7 @@ _MARIADB = Shape(
     port=3306,
     addresses=(f"{PREFIX}10",),
     settings='[check]\ncommand = "mariadb-admin ping"\n',
+    accepted="local-data",  # Each host has its own database.
 )
 _SOCKET = Shape(
     "socket",
