@@ -23,7 +23,12 @@ def cluster_id(session: Session) -> str:
 
 def read(session: Session, unit: str, *, stale: bool = False) -> SetRecord:
     def get(key: str) -> Item | None:
-        return do(session, calls.get(key, None, stale=stale))
+        try:
+            return do(session, calls.get(key, None, stale=stale))
+        except Failure as failure:
+            if failure.code != ExitCode.NOT_FOUND:
+                raise
+            return None
 
     return set_records.load(unit, get, cluster_id(session))
 
