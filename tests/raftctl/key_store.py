@@ -35,6 +35,7 @@ class KeyStore:
         self.tokens: dict[str, int] = {}
         """The fencing token of each lock that is held."""
         node.answers.update(
+            Get=self._get,
             Range=self._range,
             Put=self._put,
             Txn=self._txn,
@@ -69,6 +70,11 @@ class KeyStore:
 
     def _entry(self, key: str) -> Entry:
         return self._revisions[-1].get(key, Entry())
+
+    def _get(self, asked: Parameters) -> Parameters:
+        items = self._range({"prefix": asked["key"]})["items"]
+        matches = [item for item in items if item["key"] == asked["key"]]
+        return {"item": matches[0] if matches else None, "revision": self.revision}
 
     def _range(self, asked: Parameters) -> Parameters:
         revision = asked.get("revision") or self.revision
