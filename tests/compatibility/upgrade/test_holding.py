@@ -60,7 +60,7 @@ def test_a_new_standby_waits_for_the_holder_after_a_restore(tmp_path):
     empty_queue = SimpleNamespace(
         unit=UNIT,
         node="node3",
-        cluster_id=lambda: "restored",
+        identity=lambda: ("node3", "restored"),
         get=lambda key, stale=False: None,
         reports=dict,
         candidates=list,
