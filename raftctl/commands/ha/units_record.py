@@ -158,7 +158,8 @@ class _Hosts:
             return old
         for holder in survey.units(self._session).get(self._unit, [])[:1]:
             is_active = holder.status.is_running or holder.status.is_held
-            if (is_active and holder.node != node) or holder.lease == claim.lease:
+            is_starting = holder.lease == claim.lease and not old.is_claim_unknown
+            if (is_active or is_starting) and holder.node != node:
                 refuse(
                     f"{self._unit} is active on {holder.node}, so that host has the current data."
                     " To move the data, first stop the service and its agent there"

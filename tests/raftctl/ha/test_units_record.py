@@ -1,0 +1,193 @@
+"""`raftctl units record` ends each state of a set's record, but contradicts no evidence."""
+
+import json
+
+import pytest
+
+from raftctl.commands.ha import units_record
+from raftd.workloads import agents, keys, services
+from raftd.workloads.set_records import DataClaim, Needs
+from raftd.workloads.status import VETOED, Status
+from tests.raftctl.clock import Clock
+from tests.raftctl.key_store import KeyStore
+from tests.support import canned
+
+UNIT = "app.service"
+MOUNT = "srv-data.mount"
+NEEDS = Needs({MOUNT: "1234"}, ("fence",), ("192.0.2.10",), ("/var/lib/app",))
+CLAIM = DataClaim("node3", "machine3", "cluster", lease=3, in_use=(MOUNT,))
+WAITING = f"{Status.CANNOT_START}{VETOED}node3 may still use {MOUNT}"
+
+
+class Cluster(KeyStore):
+    """node3 has the claim and does not respond. node2 has the lock, and waits."""
+
+    def __init__(self, node):
+        super().__init__(node)
+        self.status = canned.one_down()
+        node.answers["GetStatus"] = lambda _: {"status": self.status}
+        node.answers["GetVersion"] = {"version": "0.8.0", "node": "node1", "cluster_id": "cluster"}
+        self.set(keys.SERVICES + UNIT, services.encode(services.Move("node3")))
+        self.set(keys.needs_of(UNIT), json.dumps(NEEDS._asdict()))
+        self.set_claim(CLAIM)
+        self.enqueue(2, WAITING)
+
+    def set_claim(self, claim):
+        self.set(keys.claim_of(UNIT), json.dumps(claim._asdict()))
+
+    def enqueue(self, number, state):
+        self.set(keys.place_of(UNIT, number), state)
+        report = agents.Report(agents.WAITING, machine=f"machine{number}")
+        self.set(keys.report_of(UNIT, number), agents.encode(report))
+
+
+@pytest.fixture(autouse=True)
+def cluster(fake_node, monkeypatch):
+    monkeypatch.setattr(units_record, "time", Clock())
+    return Cluster(fake_node)
+
+
+@pytest.fixture
+def record(raftctl):
+    def run(*options):
+        result = raftctl("units", "record", "app", "-o", "json", *options)
+        assert result.code == 0, result.err
+        return json.loads(result.text)
+
+    return run
+
+
+@pytest.fixture
+def refusal(raftctl, cluster):
+    """Return the exit status and the message of a command that must change nothing."""
+
+    def run(*options):
+        revision = cluster.revision
+        result = raftctl("units", "record", "app", *options)
+        assert cluster.revision == revision
+        return result.code, result.err
+
+    return run
+
+
+def test_the_record_is_shown_without_a_write(raftctl, cluster):
+    revision = cluster.revision
+    assert raftctl("units", "record", "app").text.splitlines() == [
+        "Unit       app.service",
+        "Needs      srv-data.mount (UUID 1234)",
+        "Needs      fence",
+        "Needs      192.0.2.10",
+        "Local data /var/lib/app",
+        "Claim      node3, which has not released srv-data.mount",
+    ]
+    assert cluster.revision == revision
+
+
+@pytest.mark.parametrize(
+    ("item", "field"),
+    [
+        (MOUNT, "mounts"),
+        ("fence", "safeguards"),
+        ("192.0.2.10", "addresses"),
+        ("/var/lib/app", "local_data"),
+    ],
+)
+def test_remove_deletes_only_the_named_item(record, item, field):
+    before = record()
+    assert record("--remove", item) == before | {field: [], "changed": True}
+
+
+def test_a_risk_can_be_accepted_repeatedly_and_withdrawn(record):
+    assert record("--accept", "local-data")["changed"]
+    repeated = record("--accept", "local-data")
+    assert (repeated["accepted"], repeated["changed"]) == (["local-data"], False)
+    assert record("--remove", "local-data")["accepted"] == []
+
+
+def test_unknown_names_are_errors_that_list_the_alternatives(raftctl, refusal):
+    code, message = refusal("--accept", "local-data", "--remove", "srv.mount")
+    assert (code, f"it has {MOUNT}, fence" in message) == (5, True)
+    assert refusal("--data-on", "node9")[0] == 5
+    assert refusal("--confirm-off", "node9")[0] == 5
+    assert refusal("--accept", "everything")[0] == 2
+    assert raftctl("units", "record", "ap", "--accept", "local-data").code == 5
+
+
+def test_confirm_off_releases_the_disk_but_keeps_the_location_of_the_data(record):
+    claim = record("--confirm-off", "node3")["claim"]
+    assert (claim["node"], claim["in_use"]) == ("node3", [])
+
+
+def test_confirm_off_is_refused_for_another_host(refusal):
+    code, message = refusal("--confirm-off", "node2")
+    assert (code, "node3, not node2, may still use" in message) == (6, True)
+
+
+def test_confirm_off_is_refused_while_the_hosts_agent_responds(refusal, record, cluster):
+    cluster.status = canned.healthy()
+    cluster.enqueue(3, Status.WAITS)
+    code, message = refusal("--confirm-off", "node3")
+    assert (code, "node3 is not off" in message) == (6, True)
+    cluster.set_claim(CLAIM._replace(machine="the replaced machine"))
+    assert record("--confirm-off", "node3")["claim"]["in_use"] == []
+
+
+def test_confirm_off_keeps_a_claim_that_is_made_meanwhile(raftctl, record, cluster):
+    cluster.before_transaction(lambda: cluster.set_claim(CLAIM._replace(node="node2", lease=2)))
+    assert raftctl("units", "record", "app", "--confirm-off", "node3").code == 6
+    assert record()["claim"]["in_use"] == [MOUNT]
+
+
+def test_data_on_needs_the_confirmation_that_the_old_host_is_off(refusal, record):
+    code, message = refusal("--data-on", "node2")
+    assert (code, "add --confirm-off node3" in message) == (6, True)
+    claim = record("--data-on", "node2", "--confirm-off", "node3")["claim"]
+    assert claim == {"node": "node2", "machine_id": "machine2", "known": True, "in_use": []}
+
+
+@pytest.mark.parametrize("state", [Status.RUNS, Status.HELD_STOPPED])
+def test_data_on_is_refused_while_another_host_runs_the_set(refusal, cluster, state):
+    cluster.set_claim(CLAIM._replace(in_use=()))
+    cluster.enqueue(2, state)
+    code, message = refusal("--data-on", "node1")
+    assert (code, "is active on node2" in message) == (6, True)
+
+
+def test_data_on_is_refused_while_the_claims_host_is_starting_the_set(refusal, cluster):
+    cluster.enqueue(2, Status.WAITS)
+    cluster.set_claim(DataClaim("node2", "machine2", "cluster", lease=2))
+    assert refusal("--data-on", "node1")[0] == 6
+
+
+@pytest.mark.parametrize("cause", ["restore", "old agent"])
+def test_only_data_on_makes_an_unknown_claim_known(refusal, record, cluster, cause):
+    if cause == "restore":
+        cluster.set_claim(CLAIM._replace(cluster="earlier", lease=2))
+    else:
+        cluster.set(keys.HOLDERS + UNIT, "node1")
+    assert not record("--accept", "no-failover")["claim"]["known"]
+    code, message = refusal("--confirm-off", "node3")
+    assert (code, "--data-on NODE" in message) == (6, True)
+    assert record("--data-on", "node2")["claim"]["known"]
+
+
+def test_forget_deletes_the_record(raftctl, cluster):
+    cluster.set(keys.place_of(UNIT, 2), None)
+    assert raftctl("units", "forget", "app").code == 0
+    assert (cluster.get(keys.needs_of(UNIT)), cluster.get(keys.claim_of(UNIT))) == (None, None)
+
+
+def test_a_set_cannot_be_held_on_a_host_that_must_not_start_it(raftctl, cluster):
+    result = raftctl("units", "hold", "app")
+    assert (result.code, "cannot be held on node2" in result.err) == (6, True)
+    assert cluster.get(keys.HOLDS + UNIT) is None
+
+
+@pytest.mark.parametrize(("status", "in_use"), [(canned.one_down, []), (canned.healthy, [MOUNT])])
+def test_a_forced_resume_releases_only_the_claim_of_a_silent_host(
+    raftctl, record, cluster, status, in_use
+):
+    cluster.status = status()
+    cluster.set(keys.HOLDS + UNIT, services.encode(services.Hold("node3", services.SAVED, 9)))
+    assert raftctl("units", "resume", "--force", "app").code == 0
+    assert record()["claim"]["in_use"] == in_use
