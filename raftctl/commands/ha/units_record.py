@@ -27,10 +27,10 @@ from raftd.workloads.set_records import DataClaim, Risk, SetRecord
 _NOTICE_S = 2.5
 """An agent with a veto reads the record every second."""
 _EXAMPLES = """
-raftctl units record shop                          show the record
-raftctl units record shop --confirm-off node1      node1 has been powered off
-raftctl units record shop --data-on node2          node2 has the current data
-raftctl units record shop --remove srv-old.mount   the service no longer uses it
+raftctl units record shop
+raftctl units record shop --confirm-off node1
+raftctl units record shop --data-on node2
+raftctl units record shop --remove srv-old.mount
 raftctl units record redis-server --accept local-data
 """
 accept_option = click.option(

@@ -379,6 +379,7 @@ class Queue:
                 Delete(f"{SERVICES}{self.unit}"),
                 Delete(f"{HOLDERS}{self.unit}"),
                 Delete(flaps_of(self.unit), prefix=True),
+                only_if=[Compare(f"{UNITS}{self.unit}", held=0)],
             )
 
     def _record(self, place: QueuePlace, move: Move) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator
 from shlex import join
 
 from raftd.ha.systemd.unit import TRIGGERS, Unit
-from raftd.ha.systemd.unit_set import Graph, is_replicated
+from raftd.ha.systemd.unit_set import Graph, is_replicated, is_shared_disk
 
 
 def risks(graph: Graph, members: Collection[str]) -> Iterator[str]:
@@ -41,16 +41,12 @@ def _disk_mounts(graph: Graph, members: Collection[str]) -> list[str]:
     for member in members:
         needed = [name for name in graph[member].pulls if name.endswith(".mount")]
         mounts.update(name for name in needed if not _is_mounted_by_host(graph[name]))
-    return sorted(name for name in mounts if _is_on_disk(graph[name]))
+    return [
+        name for name in sorted(mounts) if is_shared_disk(graph, name) or is_replicated(graph[name])
+    ]
 
 
 def _is_mounted_by_host(mount: Unit) -> bool:
     """Return whether the host has the mount already, or has set it up for boot or an automount."""
     is_wanted_by_target = any(name.endswith("-fs.target") for name in mount.pulled_by)
     return mount.is_active or mount.is_enabled or is_wanted_by_target or bool(mount.triggered_by)
-
-
-def _is_on_disk(mount: Unit) -> bool:
-    """Return whether the mount is that of a block device, unlike NFS or tmpfs."""
-    needs_device = any(name.startswith(("dev-", "systemd-fsck@")) for name in mount.requires)
-    return needs_device or mount.what.startswith("/dev/") or is_replicated(mount)

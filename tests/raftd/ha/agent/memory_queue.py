@@ -93,6 +93,8 @@ class MemoryQueue(Queue):
         item = self.items.get(condition.key)
         if condition.absent:
             return item is None
+        if condition.held == 0:
+            return not self.page(f"{condition.key}/").items
         compare = _OPERATORS[condition.operator]
         if condition.value is not None:
             return item is not None and compare(item.text, condition.value)

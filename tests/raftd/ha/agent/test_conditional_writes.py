@@ -75,6 +75,13 @@ def test_the_records_of_a_unit_are_deleted_only_if_its_queue_is_empty(queue):
     assert queue.text(LAST_HOLDER) is None
 
 
+def test_the_records_of_a_unit_stay_if_an_agent_joins_before_their_deletion(queue):
+    queue.put(LAST_HOLDER, "node2")
+    queue.races.append(lambda: queue.enqueue("node2"))
+    queue.drop_record()
+    assert queue.text(LAST_HOLDER) == "node2"
+
+
 # ---- failback
 
 

@@ -16,6 +16,12 @@ SAVED, RUN, DURABLE = "etc/raftd/elected", "run/raftd-elect", ["file", "rename",
 OWN = OwnFiles("a")
 
 
+def write_settings(path):
+    own = OwnFiles("a")
+    own.settings = path
+    own.write(path, "ttl = '5s'")
+
+
 @pytest.mark.parametrize(
     "name, write, mode, expected",
     [
@@ -23,7 +29,7 @@ OWN = OwnFiles("a")
         (f"{SAVED}/a.users", lambda files, _: files.save_users({"b": "c"}), 0o644, ["rename"]),
         (f"{RUN}/a.check", lambda files, _: files.save_state("check", "{}"), 0o600, ["rename"]),
         ("a.res", lambda _, path: write_file(str(path), "x", 0o600), 0o600, DURABLE),
-        ("a.toml", lambda _, path: OWN.write(path, "command = 'x'"), 0o600, DURABLE),
+        ("a.toml", lambda _, path: write_settings(path), 0o600, DURABLE),
         ("a.d/a.conf", lambda _, path: OWN.write(path, "x"), 0o644, ["directory", *DURABLE]),
     ],
 )

@@ -31,7 +31,9 @@ CASES = {
 
 def removal(*facts):
     """Return the removal of app from a host that has left the cluster, so it needs no node."""
-    return Removal(Session(), {"node": "node2", "removed": True}, APP, graph(*USERS, *facts))
+    units = graph(*USERS, *facts)
+    units.units[MOUNT] = units[MOUNT]._replace(what="/dev/sdb1" if SHARED in facts else "")
+    return Removal(Session(), {"node": "node2", "removed": True}, APP, units)
 
 
 @pytest.mark.parametrize("case", CASES)
