@@ -181,13 +181,14 @@ class SetRecord(NamedTuple):
         claim = DataClaim(*host, lease, tuple(sorted(in_use)), configured)
         return self._replace(needs=needs, claim=claim, is_claim_unknown=False)
 
-    def changes(self, old: SetRecord) -> dict[str, str]:
+    def changes(self, old: SetRecord, *, rewrites_claim: bool = False) -> dict[str, str]:
         """Return the keys and values that must be written to replace the record `old`."""
         values = {}
         needs_key = keys.needs_of(self.unit)
         if self.needs != old.needs or not old.revisions.get(needs_key):
             values[needs_key] = json.dumps(self.needs._asdict())
-        if self.claim != old.claim or self.is_claim_unknown != old.is_claim_unknown:
+        is_new_claim = self.claim != old.claim or self.is_claim_unknown != old.is_claim_unknown
+        if is_new_claim or rewrites_claim:
             values[keys.claim_of(self.unit)] = json.dumps(self.claim._asdict())
         return values
 

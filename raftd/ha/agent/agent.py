@@ -253,10 +253,7 @@ class Agent:
             return
         blockers.check_files(wait)  # The vetoes depend on what this finds.
         recorded = self.recorded
-        # A holder reads the records just before the start. Here it only needs to notice that a
-        # known veto has ended.
-        is_vetoed = bool(recorded.vetoes)
-        if (is_vetoed or not has_lock) and recorded.poll(is_urgent=is_vetoed):
+        if recorded.poll(is_urgent=bool(recorded.vetoes)):
             self.release_claim(wait)
         vetoes = recorded.vetoes
         addresses = recorded.lacking_addresses
@@ -273,6 +270,14 @@ class Agent:
         faults = set(blockers.found) - set(blockers.links)
         if old_faults and not faults:
             self.set_eligibility(Eligibility())
+
+    def find_remains(self, wait: Wait) -> list[str]:
+        """Return the units of the set that are running when this process starts. After a stop that
+        the previous process has not completed, that includes the disks that are still in use."""
+        remains = self.runner.remaining()
+        if not remains and self.tenure.may_be_running:
+            return self._stopper.disks.still_mounted(wait)
+        return remains
 
     def may_release_claim(self, wait: Wait) -> bool:
         """Return whether this host has a claim whose hazards have ended."""

@@ -95,10 +95,7 @@ class Clearance:
                 agent.warn(agent.find_set(self._wait).refusal)
                 self._blockers.check_files(self._wait)
         self._has_read_uuids = agent.is_running or agent.uuids.read_now(self._wait)
-        try:
-            reason = self._claim_data()
-        except CallFailed as error:
-            reason = f"cannot read or write the set's record: {error}"
+        reason = self._try_to_claim_data()
         if not reason:
             # If the set has just changed, its locks must be claimed again first.
             return runner.other_locks == self._claimed
@@ -106,6 +103,12 @@ class Clearance:
         if agent.is_running:
             agent.watch(self._wait)
         return False
+
+    def _try_to_claim_data(self) -> str:
+        try:
+            return self._claim_data()
+        except CallFailed as error:
+            return f"cannot read or write the set's record: {error}"
 
     def _claim_data(self) -> str:
         """Read the record, and commit the claim. Return why the set must not start, or an empty
@@ -135,9 +138,9 @@ class Clearance:
         agent.uuids.read_now(self._wait)
         if agent.recorded.other_file_systems:
             raise Interrupt(Event.YIELDED, f"not starting {self._name}: {agent.recorded.vetoes[0]}")
-        with suppress(CallFailed):  # Otherwise, `RecordedSet.update` records the new UUIDs.
-            agent.recorded.read()
-            agent.recorded.confirm()
+        # Without the UUID, the record could not veto a host that has another file system.
+        if agent.recorded.has_unrecorded_uuids and (reason := self._try_to_claim_data()):
+            raise Interrupt(Event.YIELDED, f"not starting {self._name}: {reason}")
 
     def _yield_to_last_resort(self) -> None:
         """Yield to a standby whose only fault is a failing check that is not required. The ranking

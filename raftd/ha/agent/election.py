@@ -70,7 +70,6 @@ class Election:
         if not self._is_elected:
             with suppress(CallFailed):
                 self._agent.recorded.drop()
-                self._agent.queue.drop_record()
 
     def finish(self) -> None:
         """Stop the set on behalf of a previous process that was killed during its shutdown."""
@@ -123,7 +122,7 @@ class Election:
         else:
             tenure.stopped()
         verdict = agent.find_set(self._resume_and_wait)
-        is_running = bool(agent.runner.remaining())
+        is_running = bool(agent.find_remains(self._resume_and_wait))
         if not is_running and not tenure.hold:
             tenure.stopped()
         was_holder = tenure.position.is_guard_open

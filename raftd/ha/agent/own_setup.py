@@ -44,7 +44,11 @@ class OwnSetup:
 
     def for_start(self) -> Setup:
         """Return the setup with which the set would start."""
-        return self._setup(inactive_mounts=(), is_fenced=self.starts_fenced)
+        return self.for_claim(is_fenced=self.starts_fenced)
+
+    def for_claim(self, *, is_fenced: bool) -> Setup:
+        """Return the setup of a set that is about to start, or to complete its start."""
+        return self._setup(inactive_mounts=(), is_fenced=is_fenced)
 
     def while_running(self, *, is_fenced: bool) -> Setup:
         """Return the setup of the running set. A mount counts only while it is mounted."""

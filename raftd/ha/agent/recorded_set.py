@@ -45,6 +45,8 @@ class RecordedSet:
         self._is_claimant_active = False
         """The lease in another host's claim has the lock, so that host will release its claim."""
         self._read_at = -POLL_S
+        self._had_lock = False
+        """This host had the lock at the last `poll` that was due."""
         self._write_at = 0.0
         """`update` does not retry a failed write before this time."""
 
@@ -79,6 +81,12 @@ class RecordedSet:
         return vetoes.other_file_systems(self.record, self._own.for_start())
 
     @property
+    def has_unrecorded_uuids(self) -> bool:
+        recorded = self.record.needs.mounts
+        mounts = self._own.for_start().mounts
+        return any(uuid and not recorded.get(mount) for mount, uuid in mounts.items())
+
+    @property
     def must_stay(self) -> bool:
         """Whether only this host has the set's data."""
         return bool(self.record.data_node) and self.record.claim.is_of(self._claimant)
@@ -101,9 +109,12 @@ class RecordedSet:
     def poll(self, *, is_urgent: bool = False) -> bool:
         """Read the records if that is due, and return whether they were read."""
         interval_s = VETOED_POLL_S if is_urgent else POLL_S
-        if self._host.now() < self._read_at + interval_s:
+        # The previous holder has just released its claim, which must not veto its successor.
+        is_new_holder = self._tenure.has_lock and not self._had_lock
+        if self._host.now() < self._read_at + interval_s and not (is_urgent and is_new_holder):
             return False
         self._read_at = self._host.now()
+        self._had_lock = self._tenure.has_lock
         with suppress(CallFailed):
             self.read()
             return True
@@ -152,16 +163,18 @@ class RecordedSet:
         concurrent `raftctl disks separate` either sees those locks or fails its comparison."""
         unit = self._queue.unit
         own = self._own
+        tenure = self._tenure
+        # A set that is partly running continues even if the fence cannot be armed.
+        is_fenced = tenure.is_fenced if tenure.may_be_running else own.starts_fenced
         # A mount removes local data from the record only in `update`, when it has been mounted.
-        setup = own.for_start()._replace(moving=())
-        lease = self._tenure.lease
-        record = self.record.claimed(self._claimant, lease, setup, is_fenced=own.starts_fenced)
-        more = [
-            Put(keys.disks_of(unit) + disk, when) for disk, when in own.replicated_disks.items()
-        ]
-        if record.claim != self.record.claim:
-            more.append(Put(f"{keys.HOLDERS}{unit}", self._claimant.node))
-        return self._write(record, more, lock_lease=lease)
+        setup = own.for_claim(is_fenced=is_fenced)._replace(moving=())
+        record = self.record.claimed(self._claimant, tenure.lease, setup, is_fenced=is_fenced)
+        # Even an unchanged claim is written, so that a release that has timed out cannot follow.
+        values = record.changes(self.record, rewrites_claim=True)
+        values[f"{keys.HOLDERS}{unit}"] = self._claimant.node
+        for disk, when in own.replicated_disks.items():
+            values[keys.disks_of(unit) + disk] = when
+        return self._write(record, values, lock_lease=tenure.lease)
 
     def update(self) -> None:
         """Bring the record in line with the set that is running here."""
@@ -173,7 +186,9 @@ class RecordedSet:
         self._write_at = self._host.now() + VETOED_POLL_S
         with suppress(CallFailed):
             self.read()
-            self._write(self._running_record(), [], self._tenure.hold or self._tenure.lease)
+            record = self._running_record()
+            lock_lease = self._tenure.hold or self._tenure.lease
+            self._write(record, record.changes(self.record), lock_lease)
 
     def _running_record(self) -> SetRecord:
         tenure = self._tenure
@@ -184,29 +199,34 @@ class RecordedSet:
         """Clear the hazards of this host's claim. The caller has made sure that they have ended.
         Raises CallFailed."""
         self.read()
-        if self.has_unreleased_claim and self._write(self.record.released(), []):
+        record = self.record.released()
+        if self.has_unreleased_claim and self._write(record, record.changes(self.record)):
             self._host.debug("released the claim", "claim")
 
     def drop(self) -> None:
-        """Delete a record that protects nothing, if the queue is empty. Raises CallFailed.
+        """Delete the unit's history, and a record that protects nothing, if the queue is empty.
+        Raises CallFailed.
 
         Any other record stays for the hosts whose agents are only absent."""
         self.read()
         record = self.record
-        if record.protects_data or record.needs.accepted or self._queue.candidates():
-            return
-        unit = self._queue.unit
-        deletes = [Delete(keys.needs_of(unit)), Delete(keys.claim_of(unit))]
-        self._queue.write(*deletes, only_if=self._unchanged())
+        if record.protects_data and record.is_claim_unknown:
+            return  # Without the history, the outdated claim would be valid again.
+        if not (record.protects_data or record.needs.accepted or self._queue.candidates()):
+            unit = self._queue.unit
+            deletes = [Delete(keys.needs_of(unit)), Delete(keys.claim_of(unit))]
+            self._queue.write(*deletes, only_if=self._unchanged())
+        self._queue.drop_record()
 
-    def _write(self, record: SetRecord, more: list[Put], lock_lease: int = 0) -> bool:
-        """Replace the record, unless it has changed or `lock_lease` has left the queue."""
+    def _write(self, record: SetRecord, values: dict[str, str], lock_lease: int = 0) -> bool:
+        """Write the values of a new record, unless the record has changed or `lock_lease` has left
+        the queue."""
         conditions = self._unchanged()
         if lock_lease:
             conditions.append(is_queued(self._queue.unit, lock_lease))
-        puts = [Put(key, value) for key, value in record.changes(self.record).items()]
+        puts = [Put(key, value) for key, value in values.items()]
         self._read_at = -POLL_S  # Even a write that fails may take effect.
-        is_written = self._queue.write(*puts, *more, only_if=conditions)
+        is_written = self._queue.write(*puts, only_if=conditions)
         if is_written:
             self.record = record
         return is_written

@@ -49,6 +49,10 @@ class SharedDisks:
             in_use = self._in_use(disks, wait)
         return [clean(f"{disk} (still mounted {where})") for disk, where in in_use.items()]
 
+    def still_mounted(self, wait: Wait) -> list[str]:
+        """Return the set's own disks that are mounted anywhere on this host."""
+        return list(self._in_use(self._runner.mounts.disks, wait))
+
     def are_unused(self, wait: Wait) -> bool:
         """Return whether none of the disks that the set needs is mounted on this host."""
         mounts = self._runner.mounts
