@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from raftd.state_machine.kv import commands
 from raftd.state_machine.kv.commands import LeaseClose, LeaseGrant, LeaseRevoke, Put
 from raftd.wire.client_messages import Handover
 from raftd.workloads import services
-from raftd.workloads.keys import HOLDS, SERVICES, place_of
+from raftd.workloads.keys import HOLDERS, HOLDS, SERVICES, claim_of, place_of
+from raftd.workloads.set_records import DataClaim
 from raftd.workloads.status import Status
 from tests.raftd.node.cluster import running
 
 UNIT = "app.service"
 MOVE_KEY = f"{SERVICES}{UNIT}"
+CLAIM_KEY = claim_of(UNIT)
 HOLD = Put(f"{HOLDS}{UNIT}".encode(), b"{}")
 
 
@@ -109,3 +113,48 @@ async def test_a_standby_notices_a_hold_that_begins_during_its_test_write(host, 
     assert await request(host, "ask", holder) == "yes"
     before_next_write(host, monkeypatch, HOLD)
     assert await request(host, "ask", holder) == "held"
+
+
+# ---- the claim of a set's disks
+
+
+async def claim_disk(host, lease, node=None):
+    cluster = host.node.core.disk.identity.cluster_id.hex()
+    claim = DataClaim(node or host.name, "machine", cluster, lease, ("srv.mount",))
+    await write(host, Put(CLAIM_KEY.encode(), json.dumps(claim._asdict()).encode()))
+
+
+async def is_disk_claimed(host):
+    return bool(json.loads(await host.get(CLAIM_KEY))["in_use"])
+
+
+@pytest.mark.parametrize("has_expired", [False, True])
+async def test_a_release_clears_the_claim_of_its_lease(host, has_expired):
+    holder = await join_queue(host, Status.RUNS)
+    await claim_disk(host, holder)
+    await request(host, "ask", holder)
+    assert await is_disk_claimed(host)
+    if has_expired:
+        await write(host, LeaseRevoke((holder,)))
+    await request(host, "release", holder)
+    assert not await is_disk_claimed(host)
+
+
+@pytest.mark.parametrize("reason", ["lease", "node", "unknown", "held"])
+async def test_a_release_keeps_any_other_claim(host, reason):
+    holder = await join_queue(host, Status.RUNS)
+    await claim_disk(host, holder + (reason == "lease"), "other" if reason == "node" else None)
+    if reason == "unknown":
+        await write(host, Put(f"{HOLDERS}{UNIT}".encode(), b"other"))
+    if reason == "held":
+        await write(host, HOLD)
+    await request(host, "release", holder)
+    assert await is_disk_claimed(host)
+
+
+async def test_a_release_keeps_a_claim_that_has_just_been_written(host, monkeypatch):
+    holder = await join_queue(host, Status.RUNS)
+    await claim_disk(host, holder)
+    before_next_write(host, monkeypatch, Put(CLAIM_KEY.encode(), b"written by the successor"))
+    await request(host, "release", holder)
+    assert await host.get(CLAIM_KEY) == "written by the successor"

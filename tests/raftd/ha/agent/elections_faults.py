@@ -20,8 +20,7 @@ from tests.raftd.ha.agent.steps import (
 )
 
 
-def assert_recovers(world):
-    """When the faults end, one host runs the unit, says so, and keeps it."""
+def end_faults(world):
     for machine in world.machines.values():
         machine.heal()
         machine.hung.clear()
@@ -39,6 +38,11 @@ def assert_recovers(world):
     world.drain()
     if held(world).step:
         resume(world)
+
+
+def assert_recovers(world):
+    """When the faults end, one host runs the unit, says so, and keeps it."""
+    end_faults(world)
     for _ in range(13):
         world.run(10)
         if [*world.states().values()].count(Status.RUNS) == 1 and len(world.queue()) == len(NODES):

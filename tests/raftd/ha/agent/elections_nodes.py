@@ -199,6 +199,9 @@ class Nodes:
         item = await self._api.store.get(key.encode(), stale=True, **ADMIN)
         return item and item.value
 
+    async def items(self, keys):
+        return {key: await self._api.store.get(key.encode(), stale=True, **ADMIN) for key in keys}
+
     async def put(self, key, value, lease):
         if value is None:
             await self._api.store.delete(key.encode(), **ADMIN)

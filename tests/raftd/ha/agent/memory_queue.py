@@ -82,8 +82,10 @@ class MemoryQueue(Queue):
             self.races.pop(0)()
         if not all(self._is_true(condition) for condition in only_if):
             return False
+        revision = self._revision
         for operation in operations:
             if isinstance(operation, Put):
+                self._revision = revision  # All puts of a transaction have the same revision.
                 self.put(operation.key, operation.value, operation.lease)
             else:
                 self.items.pop(operation.key, None)

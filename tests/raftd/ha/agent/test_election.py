@@ -112,7 +112,7 @@ def test_an_address_leaves_with_its_unit_even_if_systemd_has_not_answered_before
     make_world,
 ) -> None:
     world = make_world("node1", "node2")
-    world["node1"].needs_address = True
+    world["node1"].needs_address = world["node2"].needs_address = True
     world["node1"].elect()
     while world["node1"].state == "inactive":
         world.run(0.01)

@@ -1,0 +1,126 @@
+"""An agent changes a set's record only if its decision is still valid when the write commits."""
+
+from __future__ import annotations
+
+import json
+from types import SimpleNamespace
+
+import pytest
+
+from raftd.errors import NoQuorum
+from raftd.ha.agent.recorded_set import RecordedSet
+from raftd.workloads import keys
+from raftd.workloads.set_records import Setup
+from tests.raftd.ha.agent.memory_queue import UNIT, MemoryQueue
+
+CLAIM = keys.claim_of(UNIT)
+NEEDS = keys.needs_of(UNIT)
+LAST_HOLDER = f"{keys.HOLDERS}{UNIT}"
+WITH_DISK = Setup(mounts={"srv.mount": "uuid"}, hazards=("srv.mount",))
+KEYS = pytest.mark.parametrize("key", [CLAIM, NEEDS, LAST_HOLDER], ids=["claim", "needs", "holder"])
+
+
+@pytest.fixture
+def queue():
+    queue = MemoryQueue()
+    queue.identity = lambda: ("node1", "cluster")
+    return queue
+
+
+def recorded_set(queue, setup=WITH_DISK):
+    """Return the record as node1 has read it after acquiring the lock, and node1's lease."""
+    lease = queue.enqueue("node1").lease
+    own = SimpleNamespace(replicated_disks={}, starts_fenced=False)
+    own.for_start = own.for_claim = own.while_running = lambda **_: setup
+    tenure = SimpleNamespace(lease=lease, hold=None, has_lock=True)
+    tenure.is_fenced = tenure.may_be_running = False
+    host = SimpleNamespace(now=float, debug=lambda *_: None)
+    recorded = RecordedSet(own, tenure, queue, host, "machine")
+    recorded.read()
+    return recorded, lease
+
+
+def in_use(queue):
+    return json.loads(queue.text(CLAIM))["in_use"]
+
+
+@pytest.mark.parametrize("method", ["confirm", "update"])
+def test_a_host_whose_lease_has_expired_claims_nothing(queue, method):
+    recorded, lease = recorded_set(queue)
+    queue.races.append(lambda: queue.revoke(lease))
+    assert not getattr(recorded, method)()
+    assert (queue.races, queue.text(CLAIM), queue.text(LAST_HOLDER)) == ([], None, None)
+
+
+@KEYS
+def test_a_claim_fails_if_the_record_has_changed_since_it_was_read(queue, key):
+    recorded, _ = recorded_set(queue)
+    queue.races.append(lambda: queue.put(key, "{}"))
+    assert not recorded.confirm()
+    assert queue.text(key) == "{}"
+    recorded.read()
+    assert recorded.confirm()
+
+
+def test_a_release_keeps_the_claim_of_the_next_holder(queue):
+    recorded, _ = recorded_set(queue)
+    assert recorded.confirm()
+    queue.races.append(lambda: queue.put(CLAIM, "the claim of node2"))
+    recorded.release()
+    assert queue.text(CLAIM) == "the claim of node2"
+
+
+def test_a_release_that_has_timed_out_does_not_follow_the_next_claim(queue):
+    recorded, _ = recorded_set(queue)
+    assert recorded.confirm()
+    write = queue.write
+    delayed = []
+
+    def time_out(*operations, only_if):
+        delayed.append(lambda: write(*operations, only_if=only_if))
+        raise NoQuorum("timed out")
+
+    queue.write = time_out
+    with pytest.raises(NoQuorum):
+        recorded.release()
+    queue.write = write
+    assert recorded.confirm()
+    delayed[0]()
+    assert in_use(queue) == ["srv.mount"]
+    recorded.read()
+    assert not recorded.record.is_claim_unknown
+
+
+@pytest.mark.parametrize(
+    ("setup", "has_candidate", "is_kept"),
+    [(Setup(), False, False), (Setup(), True, True), (WITH_DISK, False, True)],
+    ids=["unused", "candidate", "disk"],
+)
+def test_only_an_unused_record_without_data_is_deleted(queue, setup, has_candidate, is_kept):
+    recorded, lease = recorded_set(queue, setup)
+    assert recorded.confirm()
+    queue.revoke(lease)
+    if has_candidate:
+        queue.enqueue("node2")
+    queue.put("raftd/other", "")
+    recorded.drop()
+    assert (CLAIM in queue.items, NEEDS in queue.items) == (is_kept, is_kept)
+
+
+def test_a_record_that_has_just_changed_is_not_deleted(queue):
+    recorded, lease = recorded_set(queue, Setup())
+    assert recorded.confirm()
+    queue.revoke(lease)
+    queue.races.append(lambda: queue.put(CLAIM, "the claim of node2"))
+    recorded.drop()
+    assert queue.text(CLAIM) == "the claim of node2"
+
+
+def test_the_last_agent_keeps_the_evidence_that_a_claim_is_unknown(queue):
+    recorded, lease = recorded_set(queue)
+    assert recorded.confirm()
+    queue.revoke(lease)
+    queue.put(LAST_HOLDER, "node2")
+    recorded.drop()
+    recorded.read()
+    assert (queue.text(LAST_HOLDER), recorded.record.is_claim_unknown) == ("node2", True)
