@@ -183,6 +183,7 @@ async def _run(
             with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals:
                 async with trio.open_nursery() as nursery:
                     await nursery.start(node.run)
+                    await nursery.start(node.old_cluster.run)
                     nursery.start_soon(rehearsal.run)
                     nursery.start_soon(invited_hosts.watch, node)
                     await _serve(scheduler, config, node, manager, reload, rehearsal, signals)

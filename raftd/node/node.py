@@ -26,6 +26,7 @@ from raftd.node.admin.history import History, SavedState
 from raftd.node.admin.leadership import Leadership
 from raftd.node.admin.log_view import LogFollower, LogView
 from raftd.node.admin.members import Members
+from raftd.node.admin.old_cluster import OldCluster
 from raftd.node.admin.reports import (
     ChangeReport,
     ClusterStatus,
@@ -164,7 +165,10 @@ class Node:
         )
         self.members = Members(core, self.peers, self.renewals, self.status_view)
         self.keys = Keys(core, network, self.peers, self.members, self.shared_settings())
-        for facts in (network_facts, self.keys.facts, self.peers.facts):
+        self.old_cluster = OldCluster(
+            core, self.applier, self.peers, self.reads, self.writes, self.leases
+        )
+        for facts in (network_facts, self.keys.facts, self.peers.facts, self.old_cluster.facts):
             examination.add_source(facts)
         space_warnings = SpaceWarnings(core, gauge, self.space)
         examination.add_source(space_warnings.facts, space_warnings.refresh)

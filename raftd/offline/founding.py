@@ -10,6 +10,7 @@ from typing import BinaryIO
 from raftd.config import say
 from raftd.config.config import Config
 from raftd.exit_status import ExitStatus
+from raftd.node.peers.old_voters import OldVoters
 from raftd.state_machine.kv.leases import INDEXES_PER_MS
 from raftd.storage import backup, cluster_id
 from raftd.storage.backup import Backup
@@ -50,12 +51,14 @@ def date_ms(info: Backup, first_index: int) -> int | None:
     return found if 0 < info.time_ms < found < first_index // INDEXES_PER_MS else None
 
 
-def new_cluster_id(config: Config, info: Backup, first_index: int) -> bytes:
+def new_cluster_id(config: Config, info: Backup, voters: OldVoters, first_index: int) -> bytes:
     """Return the ID of a cluster that is restored from a backup. Every host computes the same ID if
     the backup, members, label and first index are the same."""
     members = sorted(f"{name}={url}" for name, url in config.members.items())
     if date_ms(info, first_index):
         members.append("dated")  # Earlier releases store another date, so they would diverge.
+    if voters.can_form_majority():
+        members.append("old-voters")  # 0.7.0 does not record them, so it would diverge.
     return cluster_id.restored((config.cluster, info.sha256, *members), first_index)
 
 

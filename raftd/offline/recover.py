@@ -6,7 +6,6 @@ import errno
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
-from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
@@ -19,7 +18,8 @@ from raftd.exit_status import ExitStatus
 from raftd.node.applying import restoring
 from raftd.node.keys import tokens
 from raftd.node.keys.keyring import Keyring, KeyStore
-from raftd.offline import founding, membership, offline, origin, replacing
+from raftd.node.peers.old_voters import OldVoters
+from raftd.offline import founding, membership, offline, old_cluster, origin, replacing
 from raftd.offline.clients import print_clients
 from raftd.offline.inspect import DIRECTORY
 from raftd.offline.repair import digest as digest_of
@@ -27,8 +27,6 @@ from raftd.offline.stopped import Stopped, new_identity, seed
 from raftd.raft.configuration import Configuration
 from raftd.raft.persistent import SnapshotMetadata
 from raftd.setup.output import say_tokens
-from raftd.state_machine import database
-from raftd.state_machine.kv import leases
 from raftd.state_machine.replay import replay
 from raftd.state_machine.sqlite import SqliteState
 from raftd.storage import backup
@@ -71,12 +69,16 @@ class Plan(msgspec.Struct, frozen=True):
     help="With --to, save the keys in DIR/state/kv.db even if other files in DIR are corrupt. The "
     "backup is marked as stale, because it may lack acknowledged writes.",
 )
-def recover(directory: Path, digest: str | None, file: Path | None, is_stale: bool) -> None:
+@old_cluster.FORCE
+def recover(
+    directory: Path, digest: str | None, file: Path | None, is_stale: bool, force: bool
+) -> None:
     """Create a new cluster from the data directory DIR of a stopped node.
 
     Use this command for disaster recovery when the cluster has permanently lost its quorum. It
     shows a plan and asks you to confirm it. The node then becomes the only voter of a new cluster
-    with a new cluster ID. The old data is saved in DIR/before-recover-TIME.
+    with a new cluster ID. The old data is saved in DIR/before-recover-TIME. The command refuses
+    while a majority of the old voters responds.
 
     Log entries that this node does not have are lost, so choose the node with the newest data. Stop
     all surviving nodes, run `raftd inspect` on each, and choose the node whose last entry has the
@@ -112,11 +114,14 @@ def recover(directory: Path, digest: str | None, file: Path | None, is_stale: bo
                 _write_backup(stopped, loaded, plan, target)
                 click.echo(f"\nWrote the backup {file}; nothing was changed in {stopped.path}.")
                 return
+            if not force:
+                old_cluster.refuse_if_running(_old_voters(loaded))
             has_keys = bool(membership.newest(loaded).keys)
             offline.print_rows(
                 [*_data_rows(plan, directory), *_member_rows(plan, has_keys=has_keys)]
             )
-            offline.confirm_plan(digest_of(plan), digest, f"raftd recover {directory}")
+            command = f"raftd recover {directory}" + (" --force" if force else "")
+            offline.confirm_plan(digest_of(plan), digest, command)
             invited = _recover(stopped, loaded, plan, keep_authority)
         _finish(directory, invited)
 
@@ -176,6 +181,15 @@ def _plan(stopped: Stopped, loaded: DirectoryContents) -> Plan:
         last_time_ms,
         loaded.snapshot.last_included_index,
     )
+
+
+def _old_voters(loaded: DirectoryContents) -> OldVoters:
+    members = membership.newest(loaded)
+    addresses = {name: members.addresses.get(name, "") for name in members.voters}
+    own_name = loaded.document.identity.name
+    if own_name in addresses:
+        addresses[own_name] = ""  # its data becomes the new cluster's
+    return OldVoters(addresses)
 
 
 def _data_rows(plan: Plan, directory: Path) -> list[tuple[str, str]]:
@@ -252,7 +266,7 @@ def _recover(
 
     def write(path: Path) -> None:
         _write_state(stopped, loaded, path)
-        database.begin_at(path, first_index, partial(leases.reset_all, date_ms=date_ms))
+        old_cluster.begin_state(path, first_index, date_ms, _old_voters(loaded))
         print_clients(path)
         keep_authority(stopped.files, stopped.path, stopped.path / replacing.NEW)
         if keyring is not None:

@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 
 import click
+import msgspec
 
 from raftd.config import say
 from raftd.config.check_config import CONFIGURATION_FILE, load_or_exit, only_configuration
@@ -17,8 +18,8 @@ from raftd.config.config import Config
 from raftd.exit_status import ExitStatus
 from raftd.node.keys import tokens
 from raftd.node.keys.keyring import KeyStore
-from raftd.offline import founding, offline
-from raftd.offline.sources import open_source
+from raftd.offline import founding, offline, old_cluster
+from raftd.offline.sources import Source, open_source
 from raftd.offline.stopped import new_identity, seed
 from raftd.raft.configuration import Configuration
 from raftd.raft.persistent import SnapshotMetadata
@@ -68,6 +69,7 @@ from raftd.storage.files import REAL_FILES
     help="Keep the leases in an etcd snapshot, and their keys. Use this only if no client has "
     "reached etcd since the snapshot was started; otherwise, two clients could hold the same lock.",
 )
+@old_cluster.FORCE
 def restore(
     file: Path,
     configuration: Path | None,
@@ -75,6 +77,7 @@ def restore(
     chosen: int | None,
     with_tokens: bool,
     keep_leases: bool,
+    force: bool,
 ) -> None:
     """Create a new cluster from the backup FILE.
 
@@ -84,6 +87,7 @@ def restore(
 
     Stop all nodes of the old cluster first. As long as a majority of them is running, they keep
     their services and floating addresses up, even if they have no leader and accept no writes.
+    The command refuses while such a majority responds.
 
     Run the command on one host first. If the members have their own keys, it prints a join token
     for each other host. If the cluster uses a CA or no TLS, it prints the command to run on the
@@ -98,11 +102,11 @@ def restore(
     """
     new_file.remove_trial(configuration)
     if with_tokens and configuration is None and not new_file.is_configured():
-        _restore_with_tokens(file, None, given, chosen, keep_leases)
+        _restore_with_tokens(file, None, given, chosen, keep_leases, force=force)
         return
     config = load_or_exit(configuration or only_configuration())
     if with_tokens or config.own_keys:
-        _restore_with_tokens(file, config, given, chosen, keep_leases)
+        _restore_with_tokens(file, config, given, chosen, keep_leases, force=force)
         return
     with offline.exit_statuses(), offline.open_input(file) as opened:
         source = open_source(opened, config, given, keep_leases=keep_leases)
@@ -110,11 +114,13 @@ def restore(
         target = Path(os.path.realpath(config.data_dir))
         _require_no_data(target)
         first_index = _first_index(info, chosen)
+        if not force:
+            old_cluster.refuse_if_running(source.old_voters, _begun(config, source, given, chosen))
         config = _with_agreed_members(config, info, given)
         offline.become_owner_of(target)
         members = Configuration(tuple(sorted(config.members)), addresses=dict(config.members))
         begin = SnapshotMetadata(first_index - 1, info.last_included_term, members)
-        cluster_id = founding.new_cluster_id(config, info, first_index)
+        cluster_id = founding.new_cluster_id(config, info, source.old_voters, first_index)
         identity = new_identity(REAL_FILES, config.name, cluster_id)
         seed(REAL_FILES, target, identity, begin, partial(source.write_state, first_index))
     source.report(target)
@@ -128,11 +134,20 @@ def restore(
             "\nthe nodes."
         )
     else:
-        _print_next_steps(file, given, first_index, others, target, keep_leases)
+        options = ["--members", given] if given is not None else []
+        options += ["--keep-leases"] if keep_leases else []
+        options += ["--force"] if force else []
+        _print_next_steps(file, options, first_index, others, target)
 
 
 def _restore_with_tokens(
-    file: Path, config: Config | None, given: str | None, chosen: int | None, keep_leases: bool
+    file: Path,
+    config: Config | None,
+    given: str | None,
+    chosen: int | None,
+    keep_leases: bool,
+    *,
+    force: bool,
 ) -> None:
     """Create a cluster with this node as its only voter, and without the old certificates."""
     from raftd.offline import restore_tokens  # noqa: PLC0415 - the daemon does not need it
@@ -144,6 +159,8 @@ def _restore_with_tokens(
         target = Path(os.path.realpath(node.config.data_dir))
         _require_no_data(target)
         first_index = _first_index(info, chosen)
+        if not force:
+            old_cluster.refuse_if_running(source.old_voters)
         store = KeyStore(target)
         key = store.new_key(node.name)
         now_ms = time.time_ns() // 1_000_000
@@ -170,6 +187,19 @@ def _restore_with_tokens(
         "\nmove their old data directories away."
     )
     say_tokens(invited)
+
+
+def _begun(
+    config: Config, source: Source, given: str | None, chosen: int | None
+) -> old_cluster.NewCluster | None:
+    """Return the cluster that the first host has created, or None if this is the first host."""
+    if chosen is None:
+        return None
+    if given is not None:
+        members = hosts.members(given.split(","), encrypted=False)
+        config = msgspec.structs.replace(config, members=members)
+    cluster_id = founding.new_cluster_id(config, source.info, source.old_voters, chosen)
+    return old_cluster.NewCluster(config, cluster_id)
 
 
 def _start_hint(name: str) -> str:
@@ -245,16 +275,9 @@ def _list(members: Mapping[str, str]) -> str:
 
 
 def _print_next_steps(
-    file: Path,
-    given: str | None,
-    first_index: int,
-    others: list[str],
-    target: Path,
-    keep_leases: bool,
+    file: Path, options: list[str], first_index: int, others: list[str], target: Path
 ) -> None:
-    command = ["raftd", "restore", str(file.absolute())]
-    command += ["--members", given] if given is not None else []
-    command += ["--keep-leases"] if keep_leases else []
+    command = ["raftd", "restore", str(file.absolute()), *options]
     command += ["--first-index", str(first_index)]
     click.echo(
         f"\nNext, copy the same backup to {', '.join(others)}, and run this exact command"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Protocol
 
@@ -11,11 +10,11 @@ import click
 from raftd.config import say
 from raftd.config.config import Config
 from raftd.exit_status import ExitStatus
-from raftd.offline import founding, offline
+from raftd.node.peers.old_voters import OldVoters
+from raftd.offline import founding, offline, old_cluster
 from raftd.offline.clients import print_clients
-from raftd.state_machine import copies, database
+from raftd.state_machine import copies
 from raftd.state_machine.errors import CorruptState
-from raftd.state_machine.kv import leases
 from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.storage import backup
 from raftd.storage.backup import Backup, InvalidBackup
@@ -24,6 +23,8 @@ from raftd.storage.files import REAL_FILES, naming
 
 class Source(Protocol):
     info: Backup
+    old_voters: OldVoters
+    """The raftd nodes that may still run the cluster that the data comes from."""
 
     def write_state(self, first_index: int, path: Path) -> None:
         """Create the state file `path` for a cluster whose log begins at `first_index`. Raises
@@ -68,6 +69,7 @@ class BackupSource:
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
         self.info = backup.read(file)
+        self.old_voters = OldVoters(dict(self.info.members))
         if self.info.is_marked_stale:
             say.warning(
                 f"{file.name} is a stale backup from the state of a stopped node: it ends at entry"
@@ -77,7 +79,7 @@ class BackupSource:
     def write_state(self, first_index: int, path: Path) -> None:
         self.copy_state(path, "restoring")
         date_ms = founding.date_ms(self.info, first_index)
-        database.begin_at(path, first_index, partial(leases.reset_all, date_ms=date_ms))
+        old_cluster.begin_state(path, first_index, date_ms, self.old_voters)
         print_clients(path)
 
     def copy_state(self, path: Path, activity: str) -> None:

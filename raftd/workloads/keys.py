@@ -46,6 +46,7 @@ CLIENTS = "raftd/clients/"
 TOKENS = "raftd/etcd/tokens/"
 ETCD_EXPORTED = "raftd/etcd/exported"
 REBOOT = "raftd/reboot"
+OLD_VOTERS = "raftd/old-voters"
 
 DRAIN_REQUESTED = "requested"
 """The node was drained while it could not be reached, and has yet to save that state itself."""

@@ -107,6 +107,7 @@ class Leases:
         return await self._grant(LeaseGrant(max(ttl_ms, self.min_ttl_ms), lease), caller, timeout)
 
     async def _grant(self, grant: LeaseGrant, caller: Caller, timeout: float) -> LeaseValidity:
+        timeout = await self._node.old_cluster.permit_grant(timeout)
         sent = self._renewer.boot_clock()
         granted = await self._store.change(grant, caller=caller, timeout=timeout)
         is_direct = isinstance(grant, SessionGrant)

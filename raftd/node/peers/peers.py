@@ -237,7 +237,10 @@ class Peers:
 
     async def _answer_unadmitted(self, envelope: Envelope, origin: str) -> bytes | None:
         answer = await self.clones.answer(envelope, origin)
-        return self.versions.encode(_anonymous(self._envelope(envelope.sender, answer)))
+        response = _anonymous(self._envelope(envelope.sender, answer))
+        if envelope.cluster_id == self._disk.identity.cluster_id:  # see raftd.node.peers.old_voters
+            response = msgspec.structs.replace(response, cluster_id=envelope.cluster_id)
+        return self.versions.encode(response)
 
     def _is_known(self, envelope: Envelope, expected: str) -> bool:
         """Return whether the sender is already known, and neither side refuses the other."""

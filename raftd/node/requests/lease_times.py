@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 
-from raftd.state_machine.kv.leases import FOUNDING
+from raftd.state_machine.kv.leases import FOUNDING, FOUNDING_TTL_MS
 from raftd.state_machine.kv.queries import Lease, LeasesFound
 
 LONG_TTL_MS = 60_000
@@ -27,6 +27,9 @@ TICKS_IN_TTL = 15
 MARGIN = 1.0
 MARGIN_PART = 7
 """The leader waits MARGIN seconds beyond the TTL, or 1/MARGIN_PART of the TTL if that is less."""
+FOUNDING_WAIT = (FOUNDING_TTL_MS / 1000 + GRACE) * (1 + SLEWED_CLOCK_ERROR) + MARGIN
+"""Seconds for which the founding lease lasts. It represents all leases of the old cluster, one of
+which may have been a direct lease with the grace period, so it lasts as long as that."""
 FREEZE_THRESHOLD = 2.0
 """A gap of more seconds between two checks means that the process was frozen. Keep-alives may then
 be waiting in its sockets."""
@@ -153,11 +156,11 @@ class LeaseTimes:
                 self._renewed[id_] = min(now, self._renewed[id_] + gap - one)
 
     def _end(self, lease: Lease) -> float:
-        """Return when the lease expires. The founding lease represents all lost leases, one of
-        which may have been a direct lease with the grace period, so it lasts as long as that."""
-        ttl = lease.ttl_ms / 1000 + (GRACE if lease.id == FOUNDING else 0)
-        error = SLEWED_CLOCK_ERROR if lease.id == FOUNDING else CLOCK_ERROR
-        return self._renewed[lease.id] + ttl * (1 + error) + margin(lease.ttl_ms)
+        """Return when the lease expires."""
+        if lease.id == FOUNDING:
+            return self._renewed[lease.id] + FOUNDING_WAIT
+        ttl = lease.ttl_ms / 1000
+        return self._renewed[lease.id] + ttl * (1 + CLOCK_ERROR) + margin(lease.ttl_ms)
 
     def ending(self, leases: Iterable[Lease], index: int) -> None:
         """Record that the entry `index` expires these leases."""

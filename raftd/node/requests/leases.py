@@ -21,6 +21,7 @@ one, the leader checks it like any other, and then has the voters renew the leas
 
 from __future__ import annotations
 
+import math
 import os
 from collections.abc import Iterable
 from contextlib import suppress
@@ -35,7 +36,7 @@ from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
 from raftd.node.requests.keep_alives import KeepAlives
-from raftd.node.requests.lease_times import LeaseTimes, is_long
+from raftd.node.requests.lease_times import FOUNDING_WAIT, LeaseTimes, is_long
 from raftd.node.requests.peer_calls import at_known_leader, at_leader, attempt
 from raftd.node.requests.reads import Reads
 from raftd.node.requests.writes import Writes
@@ -46,6 +47,7 @@ from raftd.scheduler.future import Future
 from raftd.state_machine import features
 from raftd.state_machine.kv import commands, guards, queries
 from raftd.state_machine.kv.commands import LeaseAge, LeaseEnd, LeaseExpire
+from raftd.state_machine.kv.leases import FOUNDING
 from raftd.state_machine.kv.queries import Lease, LeasesFound
 from raftd.state_machine.state_hash import context_of
 from raftd.wire.client_messages import (
@@ -87,6 +89,8 @@ class Leases:
         self._keep_alives = KeepAlives(core.scheduler)
         self._times: LeaseTimes | None = None
         """`None` unless this node is the leader."""
+        self._old_cluster_until = -math.inf
+        """Until when somebody may rely on a lease of the cluster that this one replaces."""
 
     def keep_alive(
         self,
@@ -139,13 +143,22 @@ class Leases:
         )
         return lease.age_ms if answer.age_ms is None else answer.age_ms
 
+    def wait_for_old_cluster(self) -> None:
+        """Begin the wait after a restore again, because the old cluster can still renew leases."""
+        self._old_cluster_until = trio.current_time() + FOUNDING_WAIT
+
+    @property
+    def waits_for_old_cluster(self) -> bool:
+        return trio.current_time() < self._old_cluster_until
+
     # ---- on the leader
 
     def restore_wait_ms(self) -> int:
         """Return for how long a restored cluster still grants no leases, or 0."""
         if self._times is None:
             return 0
-        return int(self._times.founding_left(trio.current_time()) * 1000)
+        now = trio.current_time()
+        return int(max(self._times.founding_left(now), self._old_cluster_until - now) * 1000)
 
     def handle_age(self, request: AgeRequest) -> Future[AgeResponse]:
         if (times := self._count()) is None:
@@ -192,7 +205,10 @@ class Leases:
                 return
             times.learn(found, trio.current_time())
         now = trio.current_time()
-        for leases in _parts(times.overdue(now)[:MAX_ENDED]):
+        overdue = times.overdue(now)
+        if self.waits_for_old_cluster:
+            overdue = [lease for lease in overdue if lease.id != FOUNDING]
+        for leases in _parts(overdue[:MAX_ENDED]):
             ended = tuple((lease.id, lease.granted) for lease in leases)
             times.ending(leases, self.append(LeaseEnd(times.term, ended)))
         for aged in _parts(times.ages(now)):

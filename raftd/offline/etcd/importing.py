@@ -20,6 +20,7 @@ import click
 from raftd.api.leases.remote_leases import MAX_TTL_MS
 from raftd.config.etcd import Etcd
 from raftd.etcd.messages import Message
+from raftd.node.peers.old_voters import OldVoters
 from raftd.offline import founding
 from raftd.offline.etcd.bbolt import Malformed, Reader
 from raftd.offline.etcd.snapshot import Snapshot
@@ -71,6 +72,7 @@ class EtcdSource:
         *,
         keep_leases: bool,
     ) -> None:
+        self.old_voters = OldVoters({})
         self._port = port or Etcd()
         self._name = file.name
         self._keep_leases = keep_leases

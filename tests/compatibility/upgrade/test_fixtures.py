@@ -21,6 +21,7 @@ from raftd.state_machine.sqlite import SqliteState
 from raftd.state_machine.state_hash import context_of
 from raftd.storage import backup
 from raftd.storage.disk import Disk, DiskFull, StorageFailed
+from raftd.workloads.keys import OLD_VOTERS
 from tests.compatibility.upgrade.releases import (
     V0_1_0A,
     V0_1_0B,
@@ -86,9 +87,11 @@ def restored_keys(directory):
     config = directory / "new.toml"
     members = '[members]\nnew = "tcp://127.0.0.1:1"\n'
     config.write_text(f'data_dir = "{directory}/new"\nallow_plaintext = true\n{members}')
-    raftd("restore", directory / "backup", "--config", config, "--members", "new=tcp://127.0.0.1:1")
+    # Without --force, the command would call ports that other tests may be using.
+    options = ("--config", config, "--members", "new=tcp://127.0.0.1:1", "--force")
+    raftd("restore", directory / "backup", *options)
     (snapshot,) = (directory / "new" / "snapshots").glob("*.snap")
-    return keys_in(snapshot)
+    return [row for row in keys_in(snapshot) if row[0] != OLD_VOTERS.encode().hex()]
 
 
 @pytest.mark.parametrize(

@@ -75,3 +75,27 @@ def test_a_held_service_returns_on_one_host_with_correct_dates(hosts):
     events = map(json.loads, third.sh("raftctl -o json events").splitlines())
     dates_ms = [units(third, "")["since_ms"], *(each["time_ms"] for each in events)]
     assert max(dates_ms) <= time.time() * 1000
+
+
+@pytest.mark.long
+def test_a_host_that_was_recovered_in_a_partition_waits_for_the_old_cluster(hosts):
+    hosts.form_cluster("--tokens")
+    first, second, third = hosts.values()
+    for host in hosts.values():
+        host.write("/etc/systemd/system/app.service", APP)
+        units(host, "add app")
+    recover = ("raftd", "recover", "/var/lib/raftd/node3")
+    with never_twice(hosts, "app"):
+        third.sh("systemctl stop raftd@node3")
+        assert "still responds (node1 at" in third.run(*recover, check=False).stderr
+        hosts.cut("node3")
+        plan = third.run(*recover, check=False).stderr.split()[-1]
+        third.run(*recover, "--yes", plan)
+        third.sh("systemctl start raftd@node3")
+        hosts.heal("node3")
+        third.until("raftctl doctor | grep 'systemctl disable --now raftd@node1'")
+        third.run("sleep", "90")
+        assert [host.has_processes("app.service") for host in (first, third)] == [True, False]
+        first.sh("systemctl disable --now raftd@node1")
+        third.until("systemctl is-active app", 150)
+        assert not second.has_processes("app.service")

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
 
 from raftd.offline import stopped
+from raftd.transport import occupants
 from tests.raftd.offline.node import fill
 
 
@@ -14,6 +16,18 @@ from tests.raftd.offline.node import fill
 def _small_segments(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each new log begins with a segment full of zeros."""
     monkeypatch.setattr(stopped, "_SEGMENT_BYTES", 1 << 20)
+
+
+@pytest.fixture(autouse=True)
+def running_nodes(monkeypatch: pytest.MonkeyPatch) -> set[str]:
+    """The names of the old nodes that respond. No test here connects to their addresses."""
+    names: set[str] = set()
+
+    async def find(addresses: Mapping[str, str]) -> set[str]:
+        return {name for name in names if addresses.get(name)}
+
+    monkeypatch.setattr(occupants, "running_nodes", find)
+    return names
 
 
 @pytest.fixture

@@ -7,6 +7,7 @@ from contextlib import closing
 import pytest
 
 from raftd.config.config import load
+from raftd.node.peers.old_voters import OldVoters
 from raftd.offline.founding import MIN_GAP, first_index, new_cluster_id
 from raftd.state_machine.kv.commands import LeaseEnd
 from raftd.state_machine.kv.leases import FOUNDING
@@ -77,13 +78,11 @@ def test_all_hosts_use_the_date_of_the_first_hosts_restore(directory, tmp_path, 
         indexes.add(index)
 
 
-@pytest.mark.parametrize(("hour", "has_same_dates"), [(1, False), (32, True)])
-def test_an_earlier_release_gets_the_same_id_only_with_the_same_dates(
-    tmp_path, hour, has_same_dates
-):
+def test_the_previous_release_gets_another_id_because_it_records_no_old_voters(tmp_path):
     info = Backup("", NOW_MS * 10, 1, node.MEMBERS, "n1", "", NOW_MS)
-    index = first_index(info.last_included_index, at(hour) * 1_000_000, info.time_ms)
+    index = first_index(info.last_included_index, at(32) * 1_000_000, info.time_ms)
     members = [f"{name}={url}" for name, url in node.MEMBERS.items()]
-    earlier = cluster_id.restored(("", info.sha256, *members), index)
-    ours = new_cluster_id(load(configuration(tmp_path, "n1")), info, index)
-    assert (ours == earlier) == has_same_dates
+    previous = cluster_id.restored(("", info.sha256, *members), index)
+    config = load(configuration(tmp_path, "n1"))
+    assert new_cluster_id(config, info, OldVoters(node.MEMBERS), index) != previous
+    assert new_cluster_id(config, info, OldVoters({}), index) == previous

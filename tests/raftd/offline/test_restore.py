@@ -242,7 +242,7 @@ def test_raftctl_runs_raftd(etc: Path, tmp_path: Path) -> None:
     if not raftctl.exists():
         pytest.skip("raftctl is not installed beside this Python")
     config = configure(etc, "node1", OLD)
-    file = save(tmp_path, NEW)
+    file = save(tmp_path, {"node1": "tcp://127.0.0.1:1"})
     options = ["--config", config, "--members", "node1=localhost", "--first-index", "9000000000"]
     command = [str(each) for each in (raftctl, "snapshot", "restore", file, *options)]
     done = subprocess.run(command, check=False, capture_output=True, text=True)
