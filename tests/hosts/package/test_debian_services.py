@@ -48,6 +48,8 @@ def test_no_service_runs_twice_during_a_crash_move_partition_or_reinstallation(t
         for host in hosts.values():
             host.sh(f"systemctl enable --now {AGENTS}")
         assert {holder(hosts, unit) for unit in SERVICES} == {"node1"}
+        for unit in ("postgresql", "redis-server"):  # Each host has its own empty database.
+            first.until(f"raftctl units record {unit} --accept local-data")
         first.until("pgrep -fx 'sleep infinity'")
         hosts["node2"].sh(f"systemctl restart {UNITS}")
 

@@ -13,7 +13,7 @@ from tests.hosts.package import debian
 from tests.hosts.package.containers import follow_recipe, tree_with_engines
 from tests.hosts.package.hosts import Hosts
 from tests.hosts.package.suites import ONLY_THE_FIRST_IS_SHORT
-from tests.hosts.package.units_command import UNITS, units
+from tests.hosts.package.units_command import UNITS, refused, units
 
 IPV4, IPV6 = "192.0.2.10", "2001:db8::10"
 DATA = {
@@ -70,11 +70,11 @@ def test_a_local_database_and_filtered_addresses_are_reported(three_hosts):
         host.write(f"{UNITS}/db.service", DATABASE)
     first.sh("systemctl start db")
     first.until("test -s /var/lib/db/rows")
-    assert "/var/lib/private/db " in first.sh("raftctl units add db")
+    assert "/var/lib/private/db " in refused(first, "add db")
+    assert "/var/lib/private/db " in first.sh("raftctl units add db --accept no-failover")
     assert "/var/lib/private/db" in first.sh("raftctl kv range raftd/agents/ -o json")
-    assert "service-local-data" not in third.sh("raftctl doctor || true"), "it has no standby"
     assert "/var/lib/private/db " in second.sh("raftctl units add db")
-    third.until("raftctl doctor | grep '/var/lib/private/db on node1'")
+    third.until("raftctl doctor | grep '/var/lib/private/db is on a local disk of node1'")
     for host in (second, first):
         units(host, "remove db")
     wait_for_both(third)
@@ -143,10 +143,13 @@ def test_only_the_databases_among_debians_services_have_local_data(system, share
         postgresql = [first.sh("echo /var/lib/postgresql/*/main")]
         for unit, paths in (DATA | {"postgresql": postgresql}).items():
             third.sh(f"systemctl start {unit}")
-            assert units(third, f"add {unit} --dry-run")["local_data"] == paths
+            if paths:
+                assert f"its data in {paths[0]} " in refused(third, f"add {unit}")
+            add = f"add {unit} --accept no-failover" if paths else f"add {unit}"
+            assert units(third, f"{add} --dry-run")["local_data"] == paths
             for host in (first, second):
                 host.sh(f"systemctl stop {unit}")
-                assert units(host, f"add {unit}")["local_data"] == paths
+                assert units(host, add)["local_data"] == paths
         findings = json.loads(third.sh("raftctl -o json status || true"))["findings"]
         subjects = {each["subject"] for each in findings if each["code"] == "service-local-data"}
         assert subjects == {"mariadb.service", "postgresql.service", "redis-server.service"}
@@ -170,4 +173,4 @@ def test_a_container_has_local_data_only_in_a_volume(system, shared, tmp_path, h
             path = f"{UNITS}/web.service"
             first.write(path, first.out("cat", path).replace("localhost/work", command))
             first.sh("systemctl daemon-reload; systemctl restart web")
-            first.until("raftctl doctor | grep 'data in /var/lib/[a-z/]*/volumes/db/_data on'")
+            first.until("raftctl doctor | grep 'data in /var/lib/[a-z/]*/volumes/db/_data is on'")

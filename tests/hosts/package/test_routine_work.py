@@ -3,7 +3,7 @@
 import pytest
 
 from tests.hosts.package import sets
-from tests.hosts.package.elected import APP, install, turns
+from tests.hosts.package.elected import APP, install, moves_from, turns
 from tests.hosts.package.units_command import UNITS, owners, refused, units
 
 pytestmark = pytest.mark.long
@@ -94,10 +94,19 @@ def test_hosts_that_have_missed_a_change_are_pointed_out(servers):
         units(host, f"add app --address {IP}/24 --ttl 60 --notify false")
     first.until("raftctl doctor | grep notify-failed")
     assert "notify command failed" in str(units(first, f"set app --address {OTHER}/24")["warnings"])
-    for command in ("units move app node2", "drain"):
-        first.until("raftctl doctor | grep standby-differs")
-        assert f"takes down {OTHER}," in first.sh(f"raftctl {command} 2>&1")
-        assert "warning" not in first.until("raftctl undrain; raftctl units move app node1 2>&1")
+    lacks = f"lacks the address {OTHER}"
+    for host in (second, third):
+        host.until(f"systemctl show raftd-elect@app -P StatusText | grep '{lacks}'")
+    first.until(f"raftctl doctor | grep '{lacks}'")
+    assert lacks in refused(first, "move app node2")
+
+    # A host that lacks only an address is the last resort.
+    first.sh("systemctl stop raftd-elect@app")
+    last_resort = moves_from("node1", second)
+    assert (owners(servers, IP), owners(servers, OTHER)) == ([last_resort], [])
+    first.sh("systemctl start raftd-elect@app")
+    assert "warning" not in first.until("raftctl units move app node1 2>&1")
+    assert owners(servers, OTHER) == ["node1"]
     first.until("raftctl units show app | grep node2: | grep node3:")
     second.sh("raftctl members remove node3")
     assert [each["node"] for each in units(first, "show app")["hosts"]] == ["node1", "node2"]

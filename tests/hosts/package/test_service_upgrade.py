@@ -33,9 +33,7 @@ def test_an_upgrade_moves_postgresql_only_from_a_holder_that_is_not_held(three_h
     for host in (first, second):
         host.sh("cd /etc/postgresql/*/main; echo \"listen_addresses='*'\" >conf.d/ip.conf")
         host.sh(f"systemctl restart {server}")
-        units(host, "add postgresql --address 192.0.2.10/24 --check-tcp 5432")
-    first.until("raftctl doctor | grep 'service-local-data postgresql'")
-    first.sh("raftctl mute service-local-data postgresql")
+        units(host, "add postgresql --address 192.0.2.10/24 --check-tcp 5432 --accept local-data")
 
     def is_healthy_on(node):
         assert holder(three_hosts, "postgresql") == node
@@ -44,7 +42,7 @@ def test_an_upgrade_moves_postgresql_only_from_a_holder_that_is_not_held(three_h
             assert host.sh("dpkg --audit") == ""
             assert host.show("postgresql", "UnitFileState") == "disabled"
             host.until("raftctl status --check", 90)
-            assert {each["code"] for each in findings_of(host)} <= {"service-local-data"}
+            assert findings_of(host) == []
 
     with never_twice(three_hosts, "postgresql", "raftd-address"):
         run = first.show(server, "InvocationID")

@@ -181,14 +181,14 @@ def test_wrappers_triggers_init_scripts_templates_and_linked_units_can_be_added(
         )
     started = first.sh(f"systemctl show -P InvocationID {running}")
     assert "start.conf" in refused(first, f"add {instance}")
+    database = "postgresql --address 192.0.2.10/24"
+    assert "its data in /var/lib/postgresql/" in refused(first, f"add {database}")
     for host in (first, second):
-        for words in ("postgresql --address 192.0.2.10/24", *names[1:]):
+        for words in (f"{database} --accept local-data", *names[1:]):
             assert units(host, f"add {words}")["disabled"]
             assert not units(host, f"add {words}")["changed"]
     assert first.sh(f"systemctl show -P InvocationID {running}") == started
     assert "active" not in second.sh(f"systemctl is-active {running} || true").split()
-    first.until("raftctl doctor | grep 'service-local-data postgresql'")
-    first.sh("raftctl mute service-local-data postgresql.service")
     first.until("raftctl status --check")
     second.write(f"{UNITS}/user.service", f"[Unit]\nWants=linked.service\n{APP}")
     units(second, "add user")
