@@ -118,6 +118,9 @@ class Clearance:
         vetoes = recorded.lacking_storage if self._agent.is_running else recorded.vetoes
         if vetoes:
             return vetoes[0]
+        # The old cluster may have returned since the node granted this lease.
+        if not self._agent.is_running and (old_cluster := self._queue.old_cluster()):
+            return old_cluster
         if self._tenure.margins.only_addresses and not recorded.record.needs.local_data:
             return ""  # Clients need not wait for this write: `RecordedSet.update` follows.
         self._record_by = min(self._record_by, self._host.now() + RECORD_S)

@@ -31,6 +31,7 @@ from raftd.workloads.keys import (
     DRAINED,
     HOLDERS,
     MOVES,
+    OLD_VOTERS,
     PREFERENCES,
     SERVICES,
     UNITS,
@@ -209,6 +210,14 @@ class Queue:
         """Return the name of the local node, and the ID of its cluster."""
         reply = self._do(_InstantCall(f"{NODE}.GetVersion", {}, dict))
         return reply["node"], reply.get("cluster_id") or ""
+
+    def old_cluster(self) -> str:
+        """Describe the running cluster that this one was restored or recovered from, if any."""
+        if self.get(OLD_VOTERS) is None:
+            return ""
+        reply = self._do(_QuickCall(f"{NODE}.GetStatus", {}, dict))
+        causes = {finding["code"]: finding["cause"] for finding in reply["status"]["findings"]}
+        return str(causes.get("old-cluster-running", ""))
 
     def write(self, *operations: Put | Delete, only_if: Sequence[Compare] = ()) -> bool:
         """Run a transaction, and return whether its conditions were true."""
