@@ -38,6 +38,13 @@ def expect_standby_to_run(world, limit_s):
     seconds_until(world, lambda: world.running() in (["node2"], ["node3"]), limit_s)
 
 
+def boot_with_a_veto(machine):
+    """Boot a host that cannot start the set, because it lacks the watchdog daemon."""
+    machine.settings = Settings(FENCED)
+    machine.heal()
+    machine.elect()
+
+
 def fail_writes(monkeypatch, is_affected):
     """Fail the agents' writes with an affected operation. Return a function that ends this."""
     write = Queue.write
@@ -129,7 +136,7 @@ def test_the_standbys_of_a_dead_host_wait_for_its_boot_or_an_administrator(disk_
     if remedy == "confirm-off":
         world.edit_record(SetRecord.released)
     else:
-        world["node1"].boot()
+        boot_with_a_veto(world["node1"])
     if remedy == "boot-behind-a-firewall":
         world["node1"].block_calls()
     expect_standby_to_run(world, 30)
@@ -171,7 +178,7 @@ def test_a_host_that_has_mounted_the_disk_elsewhere_keeps_its_claim_after_a_boot
     machine.power_off()
     world.run(EXPIRY_S)
     machine.has_outside_mount = True
-    machine.boot()
+    boot_with_a_veto(machine)
     world.run(8)
     assert claim_of(world) == ("node1", (MOUNT,))
     machine.has_outside_mount = False

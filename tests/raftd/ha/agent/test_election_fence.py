@@ -67,10 +67,19 @@ def test_a_running_set_that_enables_fencing_stays_unfenced_until_its_next_lease(
         None,
         "unfenced",
     )
+    standby = world["node2"]
+    world.run(2)
+    assert "it needs fencing" in world.states()["node2"]
+    standby.stop_elect()
+    world.run(2)
+    standby.settings = Settings(FENCED)
+    standby.watchdog.start()
+    standby.elect()
+    world.run(2)
     for node in ("node2", "node1"):
         move_request(world, node)
         world.run(3)
-        assert world.running() == [node], "a standby without the fence takes over, too"
+        assert world.running() == [node]
     assert holder.files.fence == holder.until
 
 

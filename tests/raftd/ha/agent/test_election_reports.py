@@ -64,8 +64,9 @@ def test_a_standby_that_cannot_start_reports_why_until_it_is_repaired(three):
 def test_a_holder_reports_unstarted_units_and_blockers_of_the_next_start(three, seed):
     world, chance = three(), random.Random(seed)
     holder = world["node2"]
-    holder.needs_address, holder.files.reloads = False, 2
-    world.run(2)
+    for machine in (world["node1"], holder):  # node1 removes the address from the record
+        machine.needs_address, machine.files.reloads = False, 2
+    world.run(5)
     move_request(world, "node2")
     world.run(3)
     grows_at, is_started_at = sorted(chance.sample(range(8), 2))
