@@ -33,7 +33,8 @@ _LOCAL = {"ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "jfs", "reiserf
 _NOT_DATA = (
     r"^(?!/)"  # a socket or a pipe, such as socket:[7]
     r"|^/(dev|proc|sys|run)/| \(deleted\)$"
-    r"|[/._-](logs?|(py)?caches?|te?mp|pid|locks?|lck)([/._-]|$)"
+    r"|[/._-](logs?|(py|[a-z])?caches?|te?mp|pid|locks?|lck)([/._-]|$)"
+    r"|[/._-](prng|entropy|random[._-]seed)[^/]*$"  # a seed for random numbers, which is per host
     r"|[/.]\d{10}$"  # a numbered temporary file, such as a response that a proxy is buffering
     # the files of a container engine, except for its volumes
     r"|/(lib|share)/(docker|containerd|containers)/(?!(storage/)?volumes/)"
@@ -110,7 +111,7 @@ def _candidates(process: str, root: str) -> Iterator[tuple[str, str, int, str]]:
 
 
 def _may_be_data(path: str) -> bool:
-    """Return False if the path looks like that of a log, cache, lock or temporary file."""
+    """Return False if the path looks like that of a log, cache, lock, seed or temporary file."""
     return not re.search(_NOT_DATA, path.lower())
 
 

@@ -28,6 +28,7 @@ NOT_DATA = (
     *("/var/log/app/main", "/srv/app/error.log.1", "/srv/logs/a", "/var/cache/app/db", "/tmp/a"),
     *("/var/tmp/a", "/run/app/db", "/srv/app.pid", "/srv/db/LOCK", "/srv/db/a (deleted)"),
     *("socket:[7]", "/var/lib/nginx/proxy/1/00/0000000001", "/var/lib/containers/storage/db.sql"),
+    *("/var/lib/postfix/prng_exch", "/var/lib/postfix/smtp_scache.db", "/var/lib/app/random-seed"),
 )
 
 
@@ -61,6 +62,7 @@ def scan(tmp_path, monkeypatch):
     [
         (HOST, 1, WRITE, "/srv/blog/catalog.db", "/srv/blog"),
         (HOST, 1, WRITE, "/srv/owner/db", "/srv/owner"),
+        (HOST, 1, WRITE, "/srv/entropy/geocache.db", "/srv/entropy"),
         (HOST, 1, WRITE, "/srv/\x1b\n\udcff/db", r"/srv/\x1b\x0a\xff"),
         (HOST, 1, os.O_RDONLY, "/var/lib/app/db", None),
         (HOST, 1, APPEND, "/var/lib/app/journal", "/var/lib/app"),
