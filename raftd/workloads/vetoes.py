@@ -87,8 +87,8 @@ def wrong_disks(record: SetRecord, setup: Setup) -> list[str]:
     """Veto a host on which a mount leads to another file system, such as a local disk."""
     return [
         f"{mount} is another file system on this host than the one with its data (UUID"
-        f" {record.needs.mounts[mount]}). Connect that disk. If this host has a current copy of"
-        f" the data instead, run {command(record.unit, '--remove', mount)}"
+        f" {record.needs.mounts[mount]}). Connect that disk and reload systemd. If this host has"
+        f" a current copy of the data instead, run {command(record.unit, '--remove', mount)}"
         for mount in other_file_systems(record, setup)
     ]
 
