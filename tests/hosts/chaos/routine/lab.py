@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 from pathlib import Path
 
-from tests.hosts.chaos.lab import LOOK_S, STATUS_S, Lab, Work
+from tests.hosts.chaos.lab import ASK_S, LOOK_S, STATUS_S, Lab, Work
 from tests.hosts.chaos.properties import RECOVERY_S, Violation
 from tests.hosts.chaos.routine import properties
 from tests.hosts.chaos.routine.properties import Place, Running
@@ -101,11 +101,31 @@ class RoutineLab(Lab):
     def settle(self, named: Collection[Place] = ()) -> None:
         """Wait until all sets run, and check that only `named` was interrupted."""
         self._look()
+        if self.cluster.drained:  # The records decide whether a set can leave a drained host.
+            self.await_records()
         self._eventually(lambda: properties.check_placement(self.cluster, self._running), LOOK_S)
         with self._looking:
             stopped, self._stopped = self._stopped, set()
         self.counts.update(interruptions=len(stopped))
         properties.check_named(stopped, set(named))
+
+    def await_records(self) -> None:
+        """Read the records into `cluster`, and wait until all agents have noticed them."""
+
+        def check() -> None:
+            shown = self.units()
+            for unit in self.cluster.units:
+                self.cluster.recorded[unit] = self._recorded_addresses(unit)
+                properties.check_record(self.cluster, unit, shown.get(unit, {}))
+
+        self._eventually(check, ASK_S)
+
+    def _recorded_addresses(self, unit: str) -> set[str]:
+        host = self.hosts[min(self.cluster.setups[unit])]
+        done = host.run("raftctl", "-ojson", "units", "record", unit, check=False)
+        if done.returncode != 0:
+            raise Violation(f"{host.name} cannot read the record of {unit}: {done.stderr}")
+        return set(json.loads(done.stdout)["addresses"])
 
     def check_retired(self, node: str) -> None:
         """A retired host has no file of any set, and its services start without an address."""

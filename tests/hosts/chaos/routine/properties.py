@@ -4,7 +4,9 @@
 2. A command interrupts only what its output names. Afterwards, each set runs completely on one
    host. A refusal or a dry run changes nothing. If a set had to stay on a drained host, its move
    belongs to the drain, and not to the later command that makes the move possible.
-3. Once all hosts agree, the status returns to OK, and no stray lock, key or file remains.
+3. A set's record has all addresses of its holder. Exactly the standbys that lack a recorded address
+   are not eligible, and no move or drain gives them the set.
+4. Once all hosts agree, the status returns to OK, and no stray lock, key or file remains.
 """
 
 from __future__ import annotations
@@ -12,6 +14,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
+from typing import Any
 
 from tests.hosts.chaos.properties import Violation
 from tests.hosts.chaos.routine.setups import BARE, IPS, SETS, Cluster, short_name, unit_of
@@ -61,6 +64,21 @@ def check_placement(cluster: Cluster, running: Collection[Place]) -> None:
             raise Violation(f"{unit} does not run as set up on any of {nodes}: {sorted(found)}")
 
 
+def check_record(cluster: Cluster, unit: str, shown: Mapping[str, Any]) -> None:
+    """Compare the set's record with its row in the JSON output of `raftctl units`."""
+    setups = cluster.setups[unit]
+    states = {standby["node"]: standby["state"] for standby in shown.get("standbys", ())}
+    holder = shown.get("node")
+    if {holder, *states} != setups.keys():
+        raise Violation(f"the queue of {unit} does not consist of {sorted(setups)}: {shown}")
+    if not setups[holder].addresses <= cluster.recorded[unit]:
+        raise Violation(f"the record of {unit} lacks an address of its holder {holder}")
+    for node, state in states.items():
+        if ("lacks the address" in state) != cluster.lacks_address(node, unit):
+            recorded = sorted(cluster.recorded[unit])
+            raise Violation(f"{unit} needs {recorded}, but its status on {node} is: {state}")
+
+
 def check_keys(cluster: Cluster, keys: Iterable[str]) -> None:
     """Compare the store with the keys that hosts in agreement need, ignoring the leases' IDs."""
     wanted: Counter[str] = Counter()
@@ -70,6 +88,7 @@ def check_keys(cluster: Cluster, keys: Iterable[str]) -> None:
             wanted.update(f"units/{lock}" for lock in {unit_of(ip), f"raftd-address@{ip}"} - {unit})
     names = (re.sub(r"^raftd/|/[0-9a-f]+(\.json)?$", "", key) for key in keys)
     records = {f"{kind}/{unit}" for kind in ("services", "holders") for unit in cluster.units}
+    records |= {f"sets/{unit}/{part}" for part in ("needs", "claim") for unit in cluster.units}
     found = Counter(n for n in names if n not in records and not n.startswith("boots/"))
     if found != wanted:
         raise Violation(f"stray keys: {[*(found - wanted)]}; missing keys: {[*(wanted - found)]}")

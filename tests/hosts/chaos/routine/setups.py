@@ -82,6 +82,8 @@ class Cluster:
     """By elected unit and host."""
     held: set[str] = field(default_factory=set)
     drained: set[str] = field(default_factory=set)
+    recorded: dict[str, set[str]] = field(default_factory=dict)
+    """The addresses in each set's record, as of the last read."""
 
     @property
     def units(self) -> list[str]:
@@ -95,7 +97,14 @@ class Cluster:
     def owner(self, resource: str) -> str | None:
         return next((unit for unit in SETS if resource in self.resources(unit)), None)
 
+    def lacks_address(self, node: str, unit: str) -> bool:
+        """Return whether the host is only the set's last resort."""
+        return not self.recorded.get(unit, set()) <= self.setups[unit][node].addresses
+
     def candidates(self, unit: str) -> set[str]:
         """Return the hosts on which the set may stay."""
         nodes = set(self.setups[unit])
-        return nodes if unit in self.held else (nodes - self.drained or nodes)
+        undrained = nodes - self.drained
+        if unit in self.held or all(self.lacks_address(node, unit) for node in undrained):
+            return nodes
+        return undrained

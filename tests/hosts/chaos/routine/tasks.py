@@ -54,6 +54,8 @@ class Administrator:
 
     def _overdue(self, unit: str, holder: str) -> set[Place]:
         """Return what an earlier drain moves, now that the set can leave its holder."""
+        if holder in self.cluster.drained:
+            self.lab.await_records()
         stays = holder in self.cluster.candidates(unit)
         return set() if stays else named_in(unit, self.cluster, holder)
 
@@ -100,6 +102,7 @@ class Administrator:
 
     def toggle_drain(self, node: str) -> None:
         verb = "undrain" if node in self.cluster.drained else "drain"
+        self.lab.await_records()
         output = self.lab.command(self.chance.choice(NODES), f"raftctl -ojson {verb} {node}")
         self.cluster.drained ^= {node}
         moved = [
@@ -148,7 +151,11 @@ class Administrator:
         holder = self.lab.holder(unit)
         if standbys := sorted(self.cluster.setups[unit].keys() - {holder}):
             node = self.chance.choice(standbys)
-            status = REFUSED if unit in self.cluster.held or node in self.cluster.drained else 0
+            self.lab.await_records()
+            is_eligible = not (
+                node in self.cluster.drained or self.cluster.lacks_address(node, unit)
+            )
+            status = 0 if is_eligible and unit not in self.cluster.held else REFUSED
             if output := self.lab.command(node, f"raftctl units move {unit} {node}", {status}):
                 self.lab.settle(named_in(output, self.cluster, holder))
 
@@ -180,7 +187,15 @@ class Administrator:
                 if setups.get(node) != wanted:
                     self.configure(node, wanted)
             self._check_setup(self.chance.choice(NODES), wanted)
+            self._remove_unused_addresses(wanted)
         self.lab.check_clean()
+
+    def _remove_unused_addresses(self, wanted: Setup) -> None:
+        """An address stays in the record if its last host has dropped it as a standby, or has
+        removed the whole set."""
+        self.lab.await_records()
+        for ip in sorted(self.cluster.recorded[wanted.unit] - wanted.addresses):
+            self.lab.command(NODES[0], f"raftctl units record {wanted.unit} --remove {ip}")
 
     def _check_setup(self, node: str, wanted: Setup) -> None:
         """Whichever commands have led to a setup, the equivalent `add` must have nothing to do."""

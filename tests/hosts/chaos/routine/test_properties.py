@@ -12,6 +12,8 @@ KEYS = [
     *(f"raftd/units/{lock}/1f" for lock in (SHOP, unit_of(IP), f"raftd-address@{IP}")),
     f"raftd/agents/{SHOP}/1f.json",
     f"raftd/services/{SHOP}",
+    f"raftd/sets/{SHOP}/needs",
+    f"raftd/sets/{SHOP}/claim",
     "raftd/boots/node1",
 ]
 SET_FILE = f"/etc/raftd/elected/{SHOP}.set"
@@ -49,12 +51,38 @@ def test_a_set_runs_completely_and_nothing_else_runs(cluster, others):
 
 
 @pytest.mark.parametrize(
-    "key", [f"units/{unit_of(DROPPED)}/1f", f"units/{SHOP}/2e", "holders/wiki.service", "drained/x"]
+    "key",
+    [
+        f"units/{unit_of(DROPPED)}/1f",
+        f"units/{SHOP}/2e",
+        "holders/wiki.service",
+        "sets/wiki.service/claim",
+        "drained/x",
+    ],
 )
 def test_no_stray_lock_or_key_remains(cluster, key):
     properties.check_keys(cluster, KEYS)
     with pytest.raises(Violation, match=r"stray keys: \['"):
         properties.check_keys(cluster, [*KEYS, f"raftd/{key}"])
+
+
+def test_a_standby_that_lacks_a_recorded_address_must_say_so_and_is_the_last_resort(cluster):
+    def check(state):
+        shown = {"node": "node1", "standbys": [{"node": "node2", "state": state}]}
+        properties.check_record(cluster, SHOP, shown)
+
+    cluster.setups[SHOP]["node2"] = Setup(SHOP)
+    cluster.drained = {"node1"}
+    cluster.recorded[SHOP] = set()
+    assert cluster.candidates(SHOP) == {"node2"}
+    with pytest.raises(Violation, match="lacks an address of its holder"):
+        check("waits")
+
+    cluster.recorded[SHOP] = {IP}
+    assert "node1" in cluster.candidates(SHOP)
+    check(f"is broken: cannot start: its set lacks the address {IP} on this host")
+    with pytest.raises(Violation, match="its status on node2 is: waits"):
+        check("waits")
 
 
 @pytest.mark.parametrize(
