@@ -93,6 +93,14 @@ def accept_risks(lab: Lab) -> None:
             host.until(command)
 
 
+def wait_for_local_data(lab: Lab) -> None:
+    """A set is bound to its host only when its record shows the data."""
+    for shape in lab.shapes:
+        if shape.has_local_data:
+            lab.hosts["node1"].until(f"raftctl units record {shape.unit} | grep '^Local data'")
+            (lab.homes[shape.name],) = lab.observer.parts[shape.name]
+
+
 def start_agents(lab: Lab) -> None:
     agents = [each.agent for each in lab.shapes]
     keeper = [shapes.KEEPER] if any(each.is_fenced for each in lab.shapes) else []
@@ -110,6 +118,7 @@ def start_agents(lab: Lab) -> None:
         list(pool.map(start_some, nodes))
         accept_risks(lab)
         list(pool.map(enable_all, nodes))
+    wait_for_local_data(lab)
     check_healing(lab)
     lab.longest_recovery_s = 0
 
@@ -150,8 +159,9 @@ def run(lab: Lab, options: argparse.Namespace) -> str:
         f" {lab.longest_recovery_s:.0f} s; the status was checked {lab.outages_reported} times"
         f" during outages; {lab.resets} resets by the watchdog; {lab.takeovers} takeovers by the"
         f" NEXT host; {lab.healings} takeovers by a broken standby; {lab.explained} explanations;"
-        f" {lab.one_way_partitions} checks of a one-way partition; {checked_bounds} upper bounds"
-        f" of outages hold within {bounds.TOLERANCE_S:g} s"
+        f" {lab.one_way_partitions} checks of a one-way partition; {lab.waits} sets waited for"
+        f" their host; {checked_bounds} upper bounds of outages hold within"
+        f" {bounds.TOLERANCE_S:g} s"
     )
 
 
@@ -188,6 +198,13 @@ def boot(options: argparse.Namespace, stack: ExitStack) -> Lab:
     if not (tree / "lib/systemd/system/raftd-fence@.service").exists():
         say("this package has no fencing")
         chosen = [each for each in chosen if not each.is_fenced]
+    if options.mixed:  # raftd 0.7 would start these sets regardless of their records.
+        chosen = [each for each in chosen if not each.waits_for_its_host]
+    if not troubles.has_loop_devices():
+        say("skipping the set with a shared disk: it needs loop devices and mkfs.ext4")
+        chosen = [each for each in chosen if not each.has_shared_disk]
+    if any(each.has_shared_disk for each in chosen):
+        stack.enter_context(shapes.shared_disk(tree))
     if options.seed % 2:
         chosen = [shapes.with_options(each) for each in chosen]
     shapes.install(tree, chosen)

@@ -102,6 +102,7 @@ def check_explanation(lab: Lab, chance: random.Random, fault: Fault) -> None:
     victim, affected = units[chosen.unit]["node"], [chosen]
     if fault in {POWER_CUT, UNPLUG}:
         affected = [each for each in lab.shapes if units[each.unit]["node"] == victim]
+        affected = [each for each in affected if not each.waits_for_its_host]
     others = sorted(set(lab.hosts) - {victim})
     blamed = {each: _blamed(_explain(lab, others[0], each)) | {victim} for each in affected}
     lab.step(f"{victim}: {fault.name}, to test the explanation")

@@ -26,7 +26,7 @@ def check_next_takes_over(lab: Lab, pick: Callable[[Sequence[Shape]], Shape]) ->
         shape: (unit["node"], unit["next"])
         for shape in lab.shapes
         if (unit := units.get(shape.unit)) and unit["state"] == "runs"
-        if (unit["next"], shape.name) not in lab.situation.crashing
+        if (unit["next"], shape.name) not in lab.situation.crashing and not shape.waits_for_its_host
     }
     if not moves:
         return

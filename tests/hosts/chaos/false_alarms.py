@@ -14,7 +14,11 @@ def is_intended(finding: Finding, *, is_upgraded: bool) -> bool:
     """Return whether a host's finding describes the test's setup."""
     if finding["code"] == "service-local-data" and finding["subject"] == SHAPES["mariadb"].unit:
         return not is_upgraded  # raftd 0.7 does not know that the risk has been accepted.
-    return False
+    intended = {
+        ("service-local-data", SHAPES["pinned"].unit),
+        ("service-manual-failover", SHAPES["shared"].unit),
+    }
+    return (finding["code"], finding["subject"]) in intended
 
 
 class FalseAlarms:

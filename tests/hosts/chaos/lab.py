@@ -5,6 +5,7 @@ Each method that waits raises the first `Violation` that any thread has found.
 
 from __future__ import annotations
 
+import itertools
 import json
 import math
 import subprocess
@@ -18,7 +19,14 @@ from typing import Any
 from tests.hosts.chaos.false_alarms import FalseAlarms, is_intended
 from tests.hosts.chaos.network import ClientNetwork
 from tests.hosts.chaos.observer import Observer
-from tests.hosts.chaos.properties import RECOVERY_S, SILENCE_S, Places, Situation, Violation
+from tests.hosts.chaos.properties import (
+    RECOVERY_S,
+    SILENCE_S,
+    Places,
+    Situation,
+    Violation,
+    awaited_host,
+)
 from tests.hosts.chaos.shapes import Shape
 from tests.hosts.chaos.watchdog import TIMEOUT_S, Watchdog
 from tests.hosts.package.findings import findings_of
@@ -64,6 +72,10 @@ class Lab:
         self.explained = 0
         """How many explanations were compared with their faults."""
         self.one_way_partitions = 0
+        self.waits = 0
+        """How often the status has reported that a set waits for its host."""
+        self.homes: dict[str, str] = {}
+        """The host of each set whose local data has been recorded."""
         self.packages = dict.fromkeys(hosts, "/shared/raftd.deb")
         """The package that each host has installed."""
         self.tolerated = set(LINGERING)
@@ -235,6 +247,8 @@ class Lab:
                 raise Violation(f"{shape.unit} has two holders: {parts}")
             if moved := situation.forbidden_move(shape, parts):
                 raise Violation(f"{shape.unit} has moved to {moved} without a fault")
+            if (home := self.homes.get(shape.name)) and parts.keys() - {home}:
+                raise Violation(f"{shape.unit} has left its data on {home}: {parts}")
             self._check_stable(situation, shape)
             if not situation.must_serve(shape, parts):
                 self._excused[shape.name] = now
@@ -280,8 +294,10 @@ class Lab:
         since = time.monotonic() - SILENCE_S
         if not (silent := self._silent(since)):
             return
+        situation = self.situation
         for node in self.hosts:
-            if self.findings(node):
+            if findings := self.findings(node):
+                self._record_waits(situation, silent, findings)
                 continue
             self._is_over.wait(CONFIRM_S)
             if not self._is_over.is_set() and (still := self._silent(since)):
@@ -290,6 +306,16 @@ class Lab:
         self.outages_reported += 1
         for shape in silent:
             self._reported[shape.name] = time.monotonic()
+
+    def _record_waits(
+        self, situation: Situation, silent: list[Shape], findings: list[dict[str, Any]]
+    ) -> None:
+        for shape, finding in itertools.product(silent, findings):
+            node = awaited_host(shape, finding)
+            if node and situation.awaited.get(shape.name) != node:
+                situation.awaited[shape.name] = node
+                self.waits += 1
+                self.note(f"  {shape.name} waits for {node}, according to the status")
 
     def _check_alarms(self) -> None:
         for node in self.hosts:
@@ -313,4 +339,6 @@ class Lab:
         if check.returncode == 1:
             found = self._unintended_findings(node)
             return [each for each in found if each["code"] not in self.tolerated]
-        return [{"code": "no-status", "cause": check.stdout + check.stderr}]
+        failure = {"code": "no-status", "cause": check.stdout + check.stderr}
+        is_critical = check.returncode == 2
+        return [failure, *self._unintended_findings(node)] if is_critical else [failure]

@@ -26,16 +26,21 @@ def check_one_way_partition(lab: Lab, chance: random.Random) -> None:
     if not shapes.keys() >= set(_NEEDED):
         return
     this = Round(lab, chance)
-    holder, standby = chance.sample(lab.upgraded_hosts(), 2)
-    for name in _NEEDED:
+    hosts = lab.upgraded_hosts()
+    holder = chance.choice([node for node in hosts if node not in lab.homes.values()])
+    standby = chance.choice([node for node in hosts if node != holder])
+    names = [name for name in (*_NEEDED, "shared") if name in shapes]
+    for name in names:
         _succeed(lab, standby, f"raftctl units move {shapes[name].unit} {holder}")
     lab.pause(3)
-    lab.situation.stays = dict.fromkeys(_NEEDED, holder)
+    lab.situation.stays = dict.fromkeys(names, holder)
     block_calls(this, holder)
     lab.pause(STAY_S)
     _succeed(lab, standby, "raftctl units | grep '^mount.service .*unconfirmed'")
     _fail_check(lab, shapes["addresses"], holder, standby)
-    _fail_with_busy_mount(lab, shapes["mount"], holder, standby)
+    _fail_with_busy_mount(lab, shapes["mount"], holder)
+    if "shared" in shapes:
+        _fail_with_busy_disk(lab, shapes["shared"], holder, standby)
 
     del lab.situation.stays["vip"]
     _succeed(lab, standby, f"raftctl units move {shapes['vip'].unit} {standby}")
@@ -45,6 +50,8 @@ def check_one_way_partition(lab: Lab, chance: random.Random) -> None:
     this.repair_in_cluster(standby, f"raftctl status | grep '{holder} .*drained'")
     this.repair_in_cluster(standby, f"raftctl undrain {holder}")
     this.repair_in_cluster(standby, f"raftctl units reset-failed mount {holder}")
+    if "shared" in shapes:
+        this.repair_in_cluster(standby, f"raftctl units reset-failed shared {holder}")
     this.repair()
     check_healing(lab)
     lab.one_way_partitions += 1
@@ -69,16 +76,28 @@ def _fail_check(lab: Lab, shape: Shape, holder: str, standby: str) -> None:
         lab.type(node, f"systemctl start {shape.service}")
 
 
-def _fail_with_busy_mount(lab: Lab, shape: Shape, holder: str, standby: str) -> None:
-    """Nothing moves a set without fencing while its file system is mounted."""
-    _be_refused(lab, standby, f"raftctl units move {shape.unit} {standby}")
-    _be_refused(lab, standby, f"raftctl drain {holder}")
+def _fail_with_busy_mount(lab: Lab, shape: Shape, holder: str) -> None:
+    """A holder does not give up a failed set while its file system is mounted."""
     lab.harmed.add((holder, shape.name))
     _succeed(lab, holder, f"systemd-run -G -u busy sh -c 'cd {shape.mount}; exec sleep infinity'")
     lab.type(holder, f"systemctl kill --signal=KILL {shape.service}")
     lab.pause(STAY_S)
     del lab.situation.stays[shape.name]
     lab.type(holder, "systemctl stop busy")
+    _expect_move(lab, shape, holder)
+
+
+def _fail_with_busy_disk(lab: Lab, shape: Shape, holder: str, standby: str) -> None:
+    """No command moves an unfenced shared disk. When its service fails, the holder kills the disk's
+    other users, and releases its claim through another node."""
+    _be_refused(lab, standby, f"raftctl units move {shape.unit} {standby}")
+    _be_refused(lab, standby, f"raftctl drain {holder}")
+    lab.harmed.add((holder, shape.name))
+    _succeed(
+        lab, holder, f"systemd-run -G -p Type=exec -p WorkingDirectory={shape.mount} sleep 600"
+    )
+    del lab.situation.stays[shape.name]
+    lab.type(holder, f"systemctl kill --signal=KILL {shape.service}")
     _expect_move(lab, shape, holder)
 
 

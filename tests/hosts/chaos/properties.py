@@ -1,10 +1,11 @@
 """What must hold, in a `Situation` that the actions have made. No IO.
 
-1. Two hosts never have parts of one set. In a set without fencing, a mount may stay while it is in
-   use, and a mount or a socket may stay while systemd cannot run.
+1. Two hosts never have parts of one set. In a set without fencing and without a shared disk, a
+   mount may stay while it is in use, and a mount or a socket may stay while systemd cannot run.
 2. If a quorum and a host that can run the set exist, clients get an answer within RECOVERY_S of the
    last action. This does not hold while the set is held, its holder cannot stop it, or its holder's
-   set differs.
+   set differs. A set with local data or an unfenced shared disk may also wait for a host, but only
+   if that host is really unavailable, and the status names it with the command that ends the wait.
 3. When clients have had no answer for SILENCE_S, `raftctl status --check` is not OK on any host.
 4. The watchdog never resets a host that can stop its fenced set in time.
 5. Self-healing: within RECOVERY_S of the repair, the status is OK on all hosts, although nobody
@@ -21,16 +22,19 @@
 10. No finding about the setup appears without a matching fault (false_alarms.py).
 11. A holder that cannot be called gives up exactly the sets that should move (one_way.py).
 12. No upper bound in `raftctl events` is below the time for which the set ran nowhere (bounds.py).
+13. A set with local data never runs on another host than its first one.
 
 For 2 and 3, a service that is frozen, or that a trouble may block, counts only if it has a check.
 """
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, field
 
 from tests.hosts.chaos.observer import Parts
 from tests.hosts.chaos.shapes import Shape
+from tests.hosts.package.findings import Finding
 from tests.hosts.package.hosts import ADDRESSES
 
 RECOVERY_S = 90
@@ -46,6 +50,19 @@ Places = set[tuple[str, str]]
 
 class Violation(Exception):
     """A property does not hold."""
+
+
+def awaited_host(shape: Shape, finding: Finding) -> str | None:
+    """Return the host for which the set waits according to a finding that also has the remedy."""
+    if (finding["code"], finding.get("subject")) != ("service-down", shape.unit):
+        return None
+    command = f"`raftctl units record {shape.unit}"
+    match = None
+    if shape.has_shared_disk:
+        match = re.search(rf"{command} --confirm-off (node\d)`", finding["cause"])
+    elif shape.has_local_data:
+        match = re.search(rf" is on (node\d)\.[^`]*{command} --data-on ", finding["cause"])
+    return match[1] if match else None
 
 
 @dataclass
@@ -78,6 +95,8 @@ class Situation:
     """Hosts whose systemd may be unable to unmount a file system or close a socket in time."""
     slow_probes: set[str] = field(default_factory=set)
     """Hosts on which the probes of a healthy service may time out."""
+    awaited: dict[str, str] = field(default_factory=dict, compare=False)
+    """For each set that the status has reported as waiting for a host, that host."""
 
     def lost_addresses(self, shape: Shape, parts: Parts) -> set[str]:
         """Return the addresses that had to stay on their host, but are not there."""
@@ -94,7 +113,8 @@ class Situation:
                 return parts[node] <= {shape.mount, shape.socket}
             return parts[node] == {shape.mount} and (node, shape.name) in self.mount_in_use
 
-        return sum(shape.is_fenced or not is_excused(node) for node in parts) > 1
+        is_strict = shape.is_fenced or shape.has_shared_disk
+        return sum(is_strict or not is_excused(node) for node in parts) > 1
 
     def may_reset(self, node: str, shape: Shape) -> bool:
         if not shape.is_fenced:
@@ -115,6 +135,11 @@ class Situation:
         able = {node for node in self._sure_of_a_quorum() if (node, shape.name) not in self.unfit}
         if any(name == shape.name for _, name in self.crashing):
             able -= self.drained  # a crash loop moves only to an eligible standby
+        if awaited := self.awaited.get(shape.name):
+            # A host can release a disk even if it cannot run the set.
+            available = able if shape.has_local_data else self._sure_of_a_quorum()
+            if awaited not in available:
+                return False
         return bool(able)
 
     def is_frozen_unseen(self, shape: Shape, parts: Parts) -> bool:

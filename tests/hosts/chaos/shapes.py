@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
-from collections.abc import Iterable
+import tempfile
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
 from tests.hosts.chaos.network import PREFIX
-from tests.hosts.package import debian
+from tests.hosts.package import debian, faults
 from tests.hosts.package.hosts import CLIENT
 
 _PACKAGES = ("mariadb-server", "iproute2", "needrestart", "docker.io", "busybox-static")
@@ -20,6 +23,7 @@ TICK_PORT = 9000
 WATCHDOG = "standin"
 KEEPER = f"raftd-fence@{WATCHDOG}"
 _PACKAGED_PROGRAMS = {"mariadb": "/usr/sbin/mariadbd", "container": "/usr/bin/docker"}
+_SHARED_DISK = "/dev/shared"
 _INSTALL = "[Install]\nWantedBy=multi-user.target\n"
 _WAIT_FOR_READER = f"[Service]\nExecStartPre=sh -c ': >/dev/{WATCHDOG}'\n"
 """The keeper cannot open the FIFO before the observer has. This blocks until then."""
@@ -49,6 +53,10 @@ class Shape(NamedTuple):
     """A script that each host runs once, before the agents start."""
     accepted: str = ""
     """A risk that the administrator accepts in the set's record."""
+    has_local_data: bool = False
+    """It must never leave its first host."""
+    has_shared_disk: bool = False
+    """Its mount is on a block device without fencing, so its last host must release the disk."""
 
     def __hash__(self) -> int:
         return hash(self.name)
@@ -65,6 +73,11 @@ class Shape(NamedTuple):
     def is_bare_address(self) -> bool:
         """Whether raftd knows nothing about the service that answers at the address."""
         return self.only_addresses_move and not self.has_check
+
+    @property
+    def waits_for_its_host(self) -> bool:
+        """Whether the set stays down if its host fails."""
+        return self.has_local_data or self.has_shared_disk
 
     @property
     def is_fenced(self) -> bool:
@@ -167,6 +180,34 @@ _SOCKET = Shape(
 )
 _MOUNT = _with_mount("mount", 8003, f"{PREFIX}11", '[check]\nhttp = "http://127.0.0.1:8003/"\n')
 _FENCED = _with_mount("fenced", 8005, "192.0.2.14", "fence = true\n")
+_SHARED = Shape(
+    "shared",
+    "shared.service",
+    "shared.service",
+    {
+        f"{UNITS}/shared.service": (
+            f"[Unit]\nRequiresMountsFor=/srv/shared\n{serving('shared', 8009, '/srv/shared/page')}"
+        ),
+        f"{UNITS}/srv-shared.mount": f"[Mount]\nWhat={_SHARED_DISK}\nWhere=/srv/shared\n",
+    },
+    port=8009,
+    mount="/srv/shared",
+    has_shared_disk=True,
+)
+_PINNED = Shape(
+    "pinned",
+    "pinned.service",
+    "pinned.service",
+    # Like Redis, it reveals its data by its working directory.
+    {
+        f"{UNITS}/pinned.service": (
+            f"{serving('pinned', 8010)}User=daemon\n"
+            "StateDirectory=pinned\nWorkingDirectory=/var/lib/pinned\n"
+        )
+    },
+    port=8010,
+    has_local_data=True,
+)
 _ADDRESSES = Shape(
     "addresses",
     "addresses.target",
@@ -239,6 +280,8 @@ _ALL = (
     _TIMER,
     _CONTAINER,
     _VIP,
+    _SHARED,
+    _PINNED,
 )
 SHAPES = {each.name: each for each in _ALL}
 
@@ -256,6 +299,23 @@ def system(suite: str) -> Path:
     """Return a Debian system with the packages that the sets and actions need."""
     client = () if suite == "bookworm" else ("docker-cli",)
     return debian.system(suite, *_PACKAGES, *client)
+
+
+@contextmanager
+def shared_disk(tree: Path) -> Iterator[None]:
+    """Give all hosts that boot from `tree` the same block device, with a file system."""
+    with tempfile.TemporaryDirectory(dir="/var/tmp", prefix="raftd-disk-") as directory:
+        files = Path(directory, "files")
+        files.mkdir()
+        (files / "page").write_text("rows\n")
+        image = Path(directory, "image")
+        mkfs = ["mkfs.ext4", "-q", "-d", files, image, "16M"]
+        subprocess.run(mkfs, check=True, capture_output=True)
+        with faults.loop_device(image) as device:
+            number = device.stat().st_rdev
+            line = f"b {_SHARED_DISK} 0600 - - - {os.major(number)}:{os.minor(number)}\n"
+            (tree / "etc/tmpfiles.d/shared-disk.conf").write_text(line)
+            yield
 
 
 def install(tree: Path, shapes: Iterable[Shape]) -> None:

@@ -2,10 +2,13 @@
 
 import pytest
 
-from tests.hosts.chaos.properties import Situation
+from raftd.workloads import vetoes
+from raftd.workloads.set_records import Claimant, DataClaim, Needs, SetRecord, Setup
+from tests.hosts.chaos.properties import Situation, awaited_host
 from tests.hosts.chaos.shapes import SHAPES
 
 MOUNT, FENCED = SHAPES["mount"], SHAPES["fenced"]
+SHARED, PINNED = SHAPES["shared"], SHAPES["pinned"]
 NODE1 = {("node1", "mount")}
 ONE_LINK = {frozenset(("node1", "node2"))}
 
@@ -32,6 +35,27 @@ ONE_LINK = {frozenset(("node1", "node2"))}
 )
 def test_a_set_must_serve_unless_the_situation_excuses_it(situation, must_serve):
     assert situation.must_serve(MOUNT, {"node1": {MOUNT.mount}}) == must_serve
+
+
+@pytest.mark.parametrize("shape", [SHARED, PINNED], ids=lambda shape: shape.name)
+def test_a_set_may_wait_only_for_an_unavailable_host_that_the_status_names(shape):
+    assert Situation(off={"node1"}).must_serve(shape, {})
+    assert Situation(off={"node1"}, awaited={shape.name: "node2"}).must_serve(shape, {})
+    assert not Situation(off={"node1"}, awaited={shape.name: "node1"}).must_serve(shape, {})
+    unfit = Situation(unfit={("node1", shape.name)}, awaited={shape.name: "node1"})
+    assert unfit.must_serve(shape, {}) == shape.has_shared_disk
+
+
+def test_the_awaited_host_is_read_from_the_vetoes_of_the_sets_that_may_wait():
+    def awaited(shape):
+        claim = DataClaim("node1", in_use=("srv.mount",))
+        record = SetRecord(shape.unit, Needs(local_data=("/var/lib/app",)), claim)
+        messages = vetoes.in_use_elsewhere(record, Setup(), Claimant("node2", "", ""))
+        messages.append(vetoes.data_elsewhere(record, "node2"))
+        finding = {"code": "service-down", "subject": shape.unit, "cause": "; ".join(messages)}
+        return awaited_host(shape, finding)
+
+    assert [awaited(shape) for shape in (SHARED, PINNED, MOUNT)] == ["node1", "node1", None]
 
 
 def test_only_a_mount_in_use_may_stay_and_only_without_fencing():
@@ -78,4 +102,5 @@ def test_a_slow_systemd_excuses_no_process_no_address_and_no_fenced_mount():
     assert are_two(MOUNT, MOUNT.service)
     assert are_two(MOUNT, MOUNT.addresses[0])
     assert are_two(FENCED, FENCED.mount)
+    assert are_two(SHARED, SHARED.mount)
     assert not slow.may_reset("node1", FENCED)

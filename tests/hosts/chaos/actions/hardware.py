@@ -122,7 +122,8 @@ def full_disk(this: Round) -> None:
 def _use_mount(this: Round, shape: Shape) -> None:
     """Somebody's shell is in the mount, when the set must leave."""
     node, is_planned = this.pick(this.holders(shape)), this.pick((False, False, True))
-    this.situation.mount_in_use.add((node, shape.name))
+    if not shape.has_shared_disk:  # Otherwise, the agent must kill the shell.
+        this.situation.mount_in_use.add((node, shape.name))
     shell = f"shell-in-{shape.name}"
     this.lab.type(node, f"systemd-run -G -u {shell} sh -c 'cd {shape.mount}; exec sleep infinity'")
     this.repair_on(node, f"systemctl stop {shell} || true")

@@ -35,6 +35,10 @@ _NEW_PART = "/run/systemd/system/part-of-"
 Trouble = Callable[[Round, str], AbstractContextManager[None]]
 
 
+def has_loop_devices() -> bool:
+    return os.access("/dev/loop-control", os.W_OK) and bool(shutil.which("mkfs.ext4"))
+
+
 def why_not(action: str) -> str | None:
     """Return what this machine lacks for an action, or None if the action can run."""
     name = TROUBLES.get(action)
@@ -42,8 +46,7 @@ def why_not(action: str) -> str | None:
         return "it needs the memory and blkio controllers of cgroup v1"
     if name == "hung-file-system" and not os.access("/dev/fuse", os.W_OK):
         return "it needs /dev/fuse"
-    has_disks = os.access("/dev/loop-control", os.W_OK) and shutil.which("mkfs.ext4")
-    if name in {"memory-pressure", "frozen-file-system"} and not has_disks:
+    if name in {"memory-pressure", "frozen-file-system"} and not has_loop_devices():
         return "it needs loop devices and mkfs.ext4"
     return None
 
