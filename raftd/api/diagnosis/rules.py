@@ -33,7 +33,7 @@ def findings(workloads: Workloads, status: ClusterStatus, own_ms: int) -> Iterat
         facts = service_facts.collect(record, service, status, own_ms)
         yield from services.findings(facts)
         yield from service_setup.findings(facts)
-        yield from service_data.findings(facts, _nodes_awaiting_reboot(workloads))
+        yield from service_data.findings(facts, workloads.blocked_reboots)
         yield from disk_users.findings(facts, _disks_of(unit, workloads))
     yield from service_setup.unused_files(workloads.units)
     yield from _outdated_bundle(workloads)
@@ -50,15 +50,6 @@ def mark_muted(causes: list[Finding], workloads: Workloads, now_ms: int) -> Iter
         is_covered = any(mute.covers(cause.code, cause.severity, cause.subject) for mute in current)
         is_muted = is_covered and not cause.never_muted
         yield replace(cause, muted=is_muted)
-
-
-def _nodes_awaiting_reboot(workloads: Workloads) -> list[str]:
-    """Return the nodes whose automatic reboot was blocked, and that have not rebooted since."""
-    return [
-        node
-        for node, boot in workloads.blocked_reboots.items()
-        if node in workloads.boots and workloads.boots[node].value == boot.encode()
-    ]
 
 
 def _disks_of(unit: str, workloads: Workloads) -> list[str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator, Mapping
 
 from raftd.api.diagnosis.service_facts import ServiceFacts
 from raftd.findings import Finding, finding
@@ -10,8 +10,8 @@ from raftd.workloads import vetoes
 from raftd.workloads.set_records import Risk
 
 
-def findings(facts: ServiceFacts, awaiting_reboot: Collection[str]) -> Iterator[Finding]:
-    """`awaiting_reboot` are the nodes whose automatic reboot local data has blocked."""
+def findings(facts: ServiceFacts, blocked_reboots: Mapping[str, str]) -> Iterator[Finding]:
+    """`blocked_reboots` has the ID of the boot in which each node last could not reboot."""
     if not facts.has_working_holder or len(facts.status.members) < 2:
         return
     node = facts.holder.node
@@ -22,7 +22,7 @@ def findings(facts: ServiceFacts, awaiting_reboot: Collection[str]) -> Iterator[
     else:
         yield from _unrecorded_data(facts)
         yield from _manual_failover(facts)
-    if directories and node in awaiting_reboot:
+    if directories and blocked_reboots.get(node) == facts.holder_report.boot:
         cause = (
             f"the host needs a reboot, which would interrupt {facts.unit}, because its data is on a"
             " local disk. Reboot the host at a time when that outage is acceptable"

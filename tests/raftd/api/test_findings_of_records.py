@@ -32,12 +32,14 @@ async def service(tmp_path, needs, standby_state, in_use=()):
 
         holder = await Agent(cluster["n1"]).join(Status.RUNS)
         standby = await Agent(cluster["n2"]).join(standby_state)
-        await holder.report(RUNNING, machine="1")
+        await holder.report(RUNNING, machine="1", boot="first")
         await standby.report(WAITING, machine="2")
         claim = DataClaim("n1", "1", api.cluster.cluster_id, holder.lease, in_use)
         await put(keys.needs_of(UNIT), json.dumps(needs._asdict()))
         await put(keys.claim_of(UNIT), json.dumps(claim._asdict()))
-        yield SimpleNamespace(n1=cluster["n1"], n2=cluster["n2"], standby=standby, put=put)
+        yield SimpleNamespace(
+            n1=cluster["n1"], n2=cluster["n2"], holder=holder, standby=standby, put=put
+        )
 
 
 async def test_local_data_blocks_only_the_reboot_of_its_host(autojump_clock, tmp_path):
@@ -53,11 +55,10 @@ async def test_local_data_blocks_only_the_reboot_of_its_host(autojump_clock, tmp
 
 async def test_a_blocked_reboot_is_reported_until_the_next_boot(autojump_clock, tmp_path):
     async with service(tmp_path, DATA, VETO) as app:
-        await app.put(f"{keys.BOOTS}n1", "first")
         await app.put(f"{keys.BLOCKED_REBOOTS}n1", "first")
         finding = (await found(app.n1))["reboot-blocked", "n1"]
         assert (finding.command, finding.host) == ("raftctl reboot --accept-outage", "n1")
-        await app.put(f"{keys.BOOTS}n1", "second")
+        await app.holder.report(RUNNING, machine="1", boot="second")
         assert ("reboot-blocked", "n1") not in await found(app.n1)
 
 
