@@ -99,10 +99,12 @@ class Recording:
 
     def explains(self, own: Candidate) -> bool:
         """Return whether this host is ineligible for a reason that does not make `add` fail."""
-        lacking = vetoes.lacking_addresses(self.record, self.safety.setup)
+        # A new holder may have recorded its needs while this command was running.
+        record = records.read(self._session, self._plan.unit)
+        lacking = vetoes.lacking_addresses(record, self.safety.setup)
         if any(own.state.endswith(message) for message in lacking):
             return True
-        return own.is_vetoed and bool(self.record.needs.pinned_data)
+        return own.is_vetoed and bool(record.needs.pinned_data)
 
 
 def _dropped_items(plan: Plan) -> list[str]:
