@@ -28,6 +28,15 @@ def install(host: Machine) -> None:
     host.run("systemctl", "daemon-reload")
 
 
+def install_local_database(host: Machine, name: str) -> None:
+    """Install a service that keeps /var/lib/NAME/rows open, and counts its starts."""
+    command = f"echo >>/var/{name}-starts; exec sleep infinity 3<>/var/lib/{name}/rows"
+    unit = f"[Service]\nExecStart=sh -c '{command}'\n"
+    host.write(f"/etc/systemd/system/{name}.service", unit)
+    host.sh(f"mkdir /var/lib/{name}; echo {host.name} >/var/lib/{name}/rows")
+    host.sh("systemctl daemon-reload")
+
+
 def enable(hosts: Hosts) -> None:
     """The first host runs the unit then, and the others wait, in their order."""
     for host in hosts.values():
