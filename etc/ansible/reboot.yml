@@ -8,6 +8,8 @@
   any_errors_fatal: true
   vars:
     reboot_all: false
+    accept_outage: false  # whether a reboot may interrupt a service that has local data
+    outage_option: "{{ '--accept-outage' if accept_outage | bool else '' }}"
     turn_wait_seconds: 600  # for other hosts, jobs and standbys, before the reboot
     boot_wait_seconds: 600  # for SSH, after the reboot
     health_wait_seconds: 300  # for the node and the health checks, and again for the agents
@@ -37,7 +39,7 @@
     # turn, moves the services and the leadership away, and reboots.
     - name: Reboot
       reboot:
-        reboot_command: raftctl reboot --wait {{ turn_wait_seconds | int }}
+        reboot_command: raftctl reboot --wait {{ turn_wait_seconds | int }} {{ outage_option }}
         search_paths: [/usr/bin]
         reboot_timeout: "{{ boot_wait_seconds }}"
       when: required.stat.exists or reboot_all | bool

@@ -12,6 +12,9 @@ raftd_services:
   # An address without a service:
   # - unit: 192.0.2.11/24
   #   options: [--check-tcp=53]
+  # A cache, which may start with each host's own data. See `raftctl units record --help` for the risks.
+  # - unit: redis-server
+  #   accept: [local-data]
 
 # To remove a service or an address, delete it above and list it here, as in [nginx, 192.0.2.11].
 raftd_removed_services: []

@@ -5,7 +5,9 @@
 - name: Set up the service
   vars:
     service_options: "{{ service.options | default([], true) }}"
-    words: "{{ ['raftctl', 'units', 'add', service.unit, '--replace', '--output=json'] + service_options }}"
+    accept_options: "{{ service.accept | default([], true) | map('regex_replace', '^', '--accept=') | list }}"
+    command_words: [raftctl, units, add, "{{ service.unit }}", --replace, --output=json]
+    words: "{{ command_words + service_options + accept_options }}"
     add: "{{ words | map('quote') | join(' ') }}"
     responses: "{{ ansible_play_hosts | map('extract', hostvars, 'preview') | selectattr('stdout', 'defined') | list }}"
     previews: "{{ responses | map(attribute='stdout') | map('from_json') | list }}"

@@ -2,11 +2,18 @@
 
 - name: Refuse unknown keys in a service
   vars:
-    unknown: "{{ item.keys() | difference(['unit', 'options', 'wait_seconds', 'drop_addresses']) }}"
+    unknown: "{{ item.keys() | difference(['unit', 'options', 'accept', 'wait_seconds', 'drop_addresses']) }}"
   fail:
     msg: "{{ item }} has the unknown keys {{ unknown }}: correct raftd_services."
   loop: "{{ wanted_services }}"
   when: unknown | length > 0
+  run_once: true
+
+- name: Refuse accepted risks that are not a list
+  fail:
+    msg: "Write the risks of {{ item.unit }} as a list, as in `accept: [{{ item.accept }}]`."
+  loop: "{{ wanted_services }}"
+  when: item.accept | default([], true) is string
   run_once: true
 
 - name: Refuse unknown keys in a job

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.hosts.package.elected import moves_from
+from tests.hosts.package.elected import install_local_database, moves_from
 
 pytestmark = pytest.mark.long
 
@@ -92,6 +92,35 @@ def test_a_check_that_raftd_only_warns_about_stops_the_playbook_before_the_stand
 
     assert site.run(**nginx_with(CHECK)).changed == ALL
     assert all("http://localhost/" in setup_of(host) for host in site.hosts.values())
+
+
+def test_local_data_stops_the_playbooks_until_the_risk_or_the_outage_is_accepted(site):
+    first, second, _ = site.hosts.values()
+    for host in site.hosts.values():
+        install_local_database(host, "shop")
+    first.sh("systemctl start shop")
+
+    def shop(**more):
+        return {"raftd_services": [{"unit": "shop", **more}], "raftd_jobs": []}
+
+    assert "its data in /var/lib/shop" in site.run(fails=True, **shop()).output
+    assert first.sh("raftctl units -o json") == ""
+    assert "as a list" in site.run_without_effect(fails=True, **shop(accept="local-data")).output
+
+    assert site.run(**shop(accept=["no-failover"])).changed == ALL
+    first.until("raftctl doctor | grep 'has no failover'")
+    first.sh("touch /run/reboot-required")
+    assert "--accept-outage" in site.run(playbook="reboot.yml", fails=True).output
+    assert not first.has_rebooted()
+    run = site.run(playbook="reboot.yml", accept_outage=True)
+    assert run.changed_by("Reboot]") == ["node1"]
+    first.until("systemctl is-active shop")
+
+    both = shop(accept=["no-failover", "local-data"])
+    assert site.run(**both).changed == {"node1"}
+    assert site.run_without_effect(**both).changed == set()
+    first.until("raftctl units move shop node2")
+    assert second.show("shop", "ActiveState") == "active"
 
 
 def test_a_job_runs_once_and_services_and_jobs_are_removed(site):

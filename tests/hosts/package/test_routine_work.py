@@ -95,8 +95,7 @@ def test_hosts_that_have_missed_a_change_are_pointed_out(servers):
     first.until("raftctl doctor | grep notify-failed")
     assert "notify command failed" in str(units(first, f"set app --address {OTHER}/24")["warnings"])
     lacks = f"lacks the address {OTHER}"
-    for host in (second, third):
-        host.until(f"systemctl show raftd-elect@app -P StatusText | grep '{lacks}'")
+    first.until(f"test $(raftctl units show app | grep -o '{lacks}' | wc -l) -ge 2")
     first.until(f"raftctl doctor | grep '{lacks}'")
     assert lacks in refused(first, "move app node2")
 
