@@ -7,12 +7,12 @@ from collections.abc import Mapping
 from contextlib import suppress
 from shlex import quote
 
-from raftd.ha.base.failure import Failure
+from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.base.text import clean
 from raftd.ha.cluster import survey
 from raftd.ha.cluster.session import Session
 from raftd.ha.systemd.unit import ip_of
-from raftd.workloads.agents import Report
+from raftd.workloads.agents import Report, outside_mount_advice
 from raftd.workloads.services import Candidate, agent_of
 
 
@@ -42,6 +42,12 @@ class SwitchoverWarnings:
             return []
         old_mounts = {name for name in self.report(unit, old).units if name.endswith(".mount")}
         return sorted(old_mounts - set(new_units))
+
+    def refuse_if_unstoppable(self, unit: str, holder: str) -> None:
+        """Raise Failure if the holder would stop the service, but could not release its disk."""
+        report = self.report(unit, holder)
+        if report.outside_mounts:
+            refuse(f"{unit} keeps running on {holder}: {outside_mount_advice(report)}")
 
     def warn_about_preflight(self, unit: str, standby: str) -> None:
         """Print a warning if the unit's preflight command fails on the standby."""

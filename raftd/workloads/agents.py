@@ -131,6 +131,8 @@ class Report(NamedTuple):
     """The host's machine ID. Empty for 0.7.0, whose agents ignore raftd.workloads.set_records."""
     hazards: tuple[str, ...] = ()
     """What could stay in use on this host after the lease has expired, unless the set is fenced."""
+    outside_mounts: tuple[str, ...] = ()
+    """Where the holder has mounted the set's shared disks again, so that a stop cannot finish."""
 
     @property
     def possible_hazards(self) -> tuple[str, ...]:
@@ -218,6 +220,13 @@ def last_run(changes: Iterable[Change]) -> tuple[Report, Change] | None:
             return (each.report, following[each.key]) if each.key in following else None
         following[each.key] = each
     return None
+
+
+def outside_mount_advice(holder: Report) -> str:
+    return (
+        f"its disk is also mounted on {' and '.join(holder.outside_mounts)}, so a move would stop"
+        " the service, but could not finish. Unmount it there"
+    )
 
 
 def grace_advice(quoted_unit: str) -> str:

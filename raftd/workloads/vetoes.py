@@ -115,8 +115,9 @@ def unknown_data(record: SetRecord) -> str:
 def data_elsewhere(record: SetRecord, node: str) -> str:
     """Explain why the host of `node` does not start a set whose local data is on another host."""
     return (
-        f"its data in {', '.join(record.needs.local_data)} is on {_claimant(record, node)}. If you"
-        f" have copied the data to {node}, run {command(record.unit, '--data-on', node)}"
+        f"its data in {', '.join(record.needs.local_data)} is on {_claimant(record, node)}. To run"
+        " it here, first stop its agent there, then copy the data or restore a backup, and then run"
+        f" {command(record.unit, '--data-on', node)}"
     )
 
 

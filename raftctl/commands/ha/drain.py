@@ -22,6 +22,7 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
 from raftd.ha.cluster import encoding, survey
 from raftd.ha.cluster.keys import below
+from raftd.ha.cluster.session import fetch_status
 from raftd.ha.cluster.survey import Survey
 from raftd.ha.reboot import turns
 from raftd.workloads.keys import DRAIN_REQUESTED, DRAINED
@@ -59,8 +60,8 @@ def drain(session: CommandSession, name: str | None, force: bool, strict: bool) 
     is 6 if a service stays on the node, if it does not run or fails its health check on its new
     host, or if the quorum or a replicated disk needs the node. The node stays drained, so you can
     fix the cause and repeat the command. However, --strict refuses before it drains the node if a
-    service works there, and all standbys fail its preflight command or lack one of its addresses or
-    mounts.
+    service works there, and all standbys fail its preflight command or lack its local data or one
+    of its addresses or mounts.
 
     If the node is running but the leader cannot reach it, the command closes the leases of its
     services, which makes the node's host stop them. It refuses, with exit status 6, if one of these
@@ -82,6 +83,7 @@ def run_drain(
     with suppress(Failure):  # a service may already have moved when the node responds
         before = survey.units(session, stale=True)
     warnings = SwitchoverWarnings(session, before)
+    _refuse_unstoppable_sets(session, name, before, warnings)
     route = drain_targets.choose(session, name, before, warnings)
     if strict:
         drain_strict.refuse_outages(session, route)
@@ -116,6 +118,19 @@ def run_drain(
         raise Failure(f"{message}. {remedy}", ExitCode.REFUSED)
     if strict and not session.json:
         session.printer.lines([clean(f"{who} is safe to stop")])
+
+
+def _refuse_unstoppable_sets(
+    session: CommandSession,
+    name: str | None,
+    before: dict[str, list[Candidate]],
+    warnings: SwitchoverWarnings,
+) -> None:
+    """Refuse the drain if it would stop a service that could then not leave the node."""
+    for unit, (holder, *_) in before.items():
+        has_outside_mounts = warnings.report(unit, holder.node).outside_mounts
+        if has_outside_mounts and holder.node == (name or fetch_status(session)["node"]):
+            warnings.refuse_if_unstoppable(unit, holder.node)
 
 
 def _describe_leadership(session: CommandSession, who: str) -> str:

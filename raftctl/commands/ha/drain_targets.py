@@ -85,6 +85,8 @@ def _faults(unit: str, queue: list[Candidate], reports: SwitchoverWarnings) -> d
         lost = reports.lost_ips(unit, holder, node) + reports.lost_mounts(unit, holder, node)
         if lost:
             faults[node] = f"lacks {', '.join(lost)}"
+        elif standby.is_vetoed and (data := reports.report(unit, holder).local_data):
+            faults[node] = f"lacks its data in {', '.join(data)}"
         elif reports.report(unit, node).preflight_failure:
             faults[node] = "fails the preflight command"
     return faults

@@ -150,14 +150,18 @@ def _report(
     warnings += units_report.about_hosts(plan, queue, status)
     warnings += units_report.about_settings(plan, found)
     warnings += units_report.about_preflight(checked.preflight_failure)
-    warnings += recording.warnings(found["local_data"], queue[0].node if held else node)
+    failover_limits = recording.warnings(found["local_data"], queue[0].node if held else node)
+    warnings += failover_limits
     lease_warnings = []
     if plan.has_agent and queue and not queue[0].status.is_held:
         lease_warnings = units_report.about_lease(session, plan, queue[0], found["ttl_ms"])
     warnings += lease_warnings
 
     step = "" if has_failed else units_report.next_step(plan, found, status)
-    facts = list(units_report.facts(plan, found, is_pending=bool(lease_warnings)))
+    is_pending = bool(lease_warnings)
+    facts = list(
+        units_report.facts(plan, found, is_pending=is_pending, is_automatic=not failover_limits)
+    )
     units_report.report(session, found | {"warnings": warnings}, facts, step)
     if has_failed:
         own = _own_place(queue, node)

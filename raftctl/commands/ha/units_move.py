@@ -52,6 +52,7 @@ def move(session: CommandSession, unit: str, member: str) -> None:
         eviction.plan(found, [name])
         _check_eviction(eviction, name, before, node)
         warnings = SwitchoverWarnings(session, found.units)
+        warnings.refuse_if_unstoppable(name, before)
         warnings.warn_about_preflight(name, node)
         warnings.warn_about_lost_units(name, before, node)
     if (preference := found.preference(name)).returns:

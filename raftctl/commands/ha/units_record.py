@@ -5,6 +5,8 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from pathlib import Path
+from shlex import quote
 from typing import Any
 
 import click
@@ -170,6 +172,8 @@ class _Hosts:
                 f"{claim.node} may still use {vetoes.describe(hazards)}: power it off, and add"
                 f" --confirm-off {claim.node}"
             )
+        if node == Contact(self._session).status["node"]:
+            _check_data_exists(old)
         new_claim = DataClaim(node, machine, records.cluster_id(self._session))
         return old._replace(claim=new_claim, is_claim_unknown=False)
 
@@ -184,6 +188,17 @@ class _Hosts:
         if all(member["name"] != node for member in members):
             message = f'member "{node}" does not exist: run `raftctl members` to list the members'
             raise Failure(message, ExitCode.NOT_FOUND)
+
+
+def _check_data_exists(old: SetRecord) -> None:
+    """Refuse to assign the data to this host if one of its directories does not exist here."""
+    for directory in old.needs.pinned_data:
+        if not Path(directory).exists():
+            refuse(
+                f"{directory} does not exist on this host, so {old.unit} would start without its"
+                f" data: first copy the data, or if it is no longer needed, add --remove"
+                f" {quote(directory)}"
+            )
 
 
 def _vetoed(session: CommandSession, unit: str) -> set[tuple[int, str]]:

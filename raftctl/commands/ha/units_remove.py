@@ -61,6 +61,11 @@ def remove(session: CommandSession, unit: str, dry_run: bool) -> None:
         for each in removal.kept
     ]
     warnings += [f"{each} is unreachable, and may still run {name}" for each in removal.unreachable]
+    if removal.local_data:
+        warnings.append(
+            f"the cluster remembers which host has the data in {', '.join(removal.local_data)}"
+            f" until you run `raftctl units forget {shlex.quote(name)}`"
+        )
     found |= {
         "unit": name,
         "changed": True,

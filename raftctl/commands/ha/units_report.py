@@ -84,7 +84,9 @@ def _trial(failure: str | None) -> dict[str, Any] | None:
     return {"passes": not failure, "failure": failure or None}
 
 
-def facts(plan: Plan, found: Mapping[str, Any], *, is_pending: bool) -> Iterator[tuple[str, str]]:
+def facts(
+    plan: Plan, found: Mapping[str, Any], *, is_pending: bool, is_automatic: bool = True
+) -> Iterator[tuple[str, str]]:
     """Yield the rows about the set. `is_pending` means that the holder keeps older settings."""
     if not found["changed"]:
         yield "Unchanged", f"{plan.unit} is already set up on this host"
@@ -104,7 +106,7 @@ def facts(plan: Plan, found: Mapping[str, Any], *, is_pending: bool) -> Iterator
     failover = f"about {formats.duration(found['failover_ms'])} after a host fails"
     if is_pending:
         failover += ", once the holder uses these settings"
-    yield "Failover", failover
+    yield "Failover", failover if is_automatic else "not automatic after a host fails"
 
 
 def _describe_preflight(trial: Mapping[str, Any] | None) -> str:

@@ -164,6 +164,9 @@ def _configuration(facts: ServiceFacts) -> Iterator[Finding]:
     if obstacles and facts.service.says_it_runs:
         text = f"a restart would fail: {', '.join(obstacles)}"
         dangerous.append(_Problem(facts.holder.node, text))
+    if facts.holder_report.outside_mounts:
+        text = agents.outside_mount_advice(facts.holder_report)
+        dangerous.append(_Problem(facts.holder.node, text))
     problems = dangerous + harmless
     if problems:
         cause = by_host(problems)

@@ -36,6 +36,7 @@ from raftd.ha.local.host import Host
 from raftd.ha.local.notifications import STOP, Notifications
 from raftd.ha.local.runner import Runner
 from raftd.ha.local.settings import Settings
+from raftd.ha.local.shared_disks import SharedDisks
 from raftd.ha.local.stopper import Stopper
 from raftd.ha.local.turns import RELOAD
 from raftd.ha.local.uuids import Uuids
@@ -231,6 +232,7 @@ class Agent:
             obstacles=tuple(self.recorded.lacking_mounts),
             local_data=tuple(map(mount_point, own_disks)),
             machine=self._machine,
+            outside_mounts=self.shared_disks.outside_mounts if self.state is State.RUNNING else (),
             hazards=self._own.hazards,
         )
         if self.preflight is not None and self.state is State.WAITING:
@@ -276,14 +278,18 @@ class Agent:
         the previous process has not completed, that includes the disks that are still in use."""
         remains = self.runner.remaining()
         if not remains and self.tenure.may_be_running:
-            return self._stopper.disks.still_mounted(wait)
+            return self.shared_disks.still_mounted(wait)
         return remains
+
+    @property
+    def shared_disks(self) -> SharedDisks:
+        return self._stopper.disks
 
     def may_release_claim(self, wait: Wait) -> bool:
         """Return whether this host has a claim whose hazards have ended."""
         if self.tenure.may_be_running or self.tenure.hold or not self.recorded.has_unreleased_claim:
             return False
-        return self._stopper.disks.are_unused(wait)
+        return self.shared_disks.are_unused(wait)
 
     def release_claim(self, wait: Wait) -> None:
         """Let other hosts use the set's disks, if this host no longer does."""

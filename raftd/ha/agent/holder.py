@@ -135,6 +135,7 @@ class HolderStates:
                 self._poll()
                 self._pause(is_idle=not self.switchover.awaits_turn)
                 self._blockers.check_files(self._tick)
+                self._agent.shared_disks.find_outside_mounts(self._tick)
             self._monitor()
         return Event.DOWN
 

@@ -83,10 +83,13 @@ class Survey:
         if services.better(self.units[unit], self.moves.get(unit), self.drained) is None:
             return True
         # A standby that ignores the record, or has yet to read it, still looks eligible.
-        if not self.units[unit][0].status.is_running:
-            return False
-        needs = below(self._session, f"{SETS}{unit}/").get("needs", "")
-        return bool(set_records.decode_needs(needs).pinned_data)
+        return self.units[unit][0].status.is_running and bool(pinned_data(self._session, unit))
+
+
+def pinned_data(session: Session, unit: str) -> tuple[str, ...]:
+    """Return the recorded local data that keeps the unit on one host. Raises Failure."""
+    needs = below(session, f"{SETS}{unit}/").get("needs", "")
+    return set_records.decode_needs(needs).pinned_data
 
 
 def locks(session: Session, *, stale: bool = False) -> dict[str, list[Candidate]]:

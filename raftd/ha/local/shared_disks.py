@@ -23,6 +23,11 @@ class SharedDisks:
         self._host = host
         self._killers: dict[str, Command] = {}
         """The child process that kills the users of each disk."""
+        self.outside_mounts: tuple[str, ...] = ()
+        """The mount points outside the running set that would keep one of its disks in use."""
+        self._at_boot: dict[str, bool] = {}
+        """Whether the host mounts each directory at boot, as of `Runner.generation`."""
+        self._generation: int | None = None
 
     def stop_users(self, wait: Wait) -> None:
         """Before the unmount, stop the units that require a disk, and kill all other users."""
@@ -58,6 +63,17 @@ class SharedDisks:
         mounts = self._runner.mounts
         return not self._in_use([*mounts.disks, *mounts.contested], wait)
 
+    def find_outside_mounts(self, wait: Wait) -> None:
+        """Update `outside_mounts`."""
+        inside = tuple(f"{directory}/" for directory in self._set_directories())
+        outside = []
+        for disk in sorted(self._mounted()):
+            _, directories = self._host.mounts_of(self._runner.source_of(disk))
+            others = [path for path in directories if not f"{path}/".startswith(inside)]
+            if not self._is_of_host(others, wait):
+                outside += others
+        self.outside_mounts = tuple(map(clean, outside))
+
     def kill_users(self) -> None:
         """Begin to kill the users of the mounted disks. This never waits."""
         self._kill(self._mounted())
@@ -74,12 +90,26 @@ class SharedDisks:
             device, directories = self._host.mounts_of(self._runner.source_of(disk))
             if not device:
                 continue
-            graph = self._runner.graph(wait)  # systemctl accepts a mount point for a mount's name.
-            others = [path for path in directories if path != mount_point(disk)]
-            if "/" in others or any(graph.starts_at_boot(path) for path in others):
+            if self._is_of_host([path for path in directories if path != mount_point(disk)], wait):
                 continue
             places[disk] = f"on {directories[0]}" if directories else "in another mount namespace"
         return places
+
+    def _is_of_host(self, directories: Iterable[str], wait: Wait) -> bool:
+        """Return whether the host mounts one of these directories at boot."""
+        runner = self._runner
+        if self._generation != runner.generation:
+            self._generation = runner.generation
+            self._at_boot = {}
+        for path in directories:
+            if path not in self._at_boot:  # systemctl accepts a mount point for a mount's name.
+                self._at_boot[path] = path == "/" or runner.graph(wait).starts_at_boot(path)
+            if self._at_boot[path]:
+                return True
+        return False
+
+    def _set_directories(self) -> list[str]:
+        return [mount_point(name) for name in self._runner.units if name.endswith(".mount")]
 
     def _kill_and_wait(self, disks: Iterable[str], wait: Wait) -> None:
         self._kill(disks)
@@ -90,7 +120,7 @@ class SharedDisks:
     def _kill(self, disks: Iterable[str]) -> None:
         runner = self._runner
         self._reap()
-        directories = [mount_point(name) for name in runner.units if name.endswith(".mount")]
+        directories = self._set_directories()
         for disk in sorted(disks):
             if disk not in self._killers:
                 source = runner.source_of(disk)

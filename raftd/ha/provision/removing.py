@@ -66,6 +66,8 @@ class Removal:
         nodes = status["members"] if self.is_member else ()
         self.unreachable = [node["name"] for node in nodes if not node["reachable"]]
         """The members that may have an agent although they are not in the queue."""
+        self.local_data: tuple[str, ...] = ()
+        """The directories that stay in the set's record after the removal from its last host."""
 
         taken: set[str] = set()
         for other_set in self._files.other_sets().values():
@@ -118,10 +120,14 @@ class Removal:
         advice = f"first run `raftctl units remove {quote(name)}` on {' and '.join(standbys)}"
         if self.is_service:
             successor = cluster.next(name)
-            target = successor.node if successor else "NODE"
+            if successor is None:
+                refuse(
+                    f"this host has the lock for {name}, and no standby can take over (see"
+                    f" `raftctl units`). To end the failover, {advice}"
+                )
             refuse(
                 f"this host has the lock for {name}, and still has standbys. To remove only this"
-                f" host, first run `raftctl units move {quote(name)} {target}`."
+                f" host, first run `raftctl units move {quote(name)} {successor.node}`."
                 f" To end the failover, {advice}"
             )
         holder = cluster.units[name][0]
@@ -282,10 +288,17 @@ class Removal:
             queue = survey.units(self._session).get(self._name, [])
             if not queue:
                 try:
-                    survey.forget(self._session, self._name, keeps_needs=bool(self.unreachable))
+                    self._forget()
                 except Failure as failure:
                     if failure.code != ExitCode.COMPARE_FAILED:
                         raise
                     continue  # Another host is adding or removing the set at the same time.
             if all(candidate.node != self._node for candidate in queue):
                 return
+
+    def _forget(self) -> None:
+        """Delete the set's records. Its needs and its claim stay if an absent host may still have
+        the set, or if a later `units add` on another host would otherwise use outdated data."""
+        self.local_data = survey.pinned_data(self._session, self._name)
+        keeps_needs = bool(self.unreachable or self.local_data)
+        survey.forget(self._session, self._name, keeps_needs=keeps_needs)

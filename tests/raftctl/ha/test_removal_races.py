@@ -1,12 +1,24 @@
 """`units forget` and `units remove` respect what changes between their reads and their writes."""
 
+import json
+
 import pytest
 
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster.session import Session
 from raftd.ha.provision import removing
-from raftd.workloads.keys import DRAINED, HOLDS, MOVES, PREFERENCES, SERVICES, UNITS, place_of
+from raftd.workloads.keys import (
+    DRAINED,
+    HOLDS,
+    MOVES,
+    PREFERENCES,
+    SERVICES,
+    UNITS,
+    claim_of,
+    needs_of,
+    place_of,
+)
 from raftd.workloads.status import Status
 from tests.raftctl.key_store import KeyStore
 from tests.raftd.ha.provision.conftest import own
@@ -99,3 +111,12 @@ def test_the_holder_requests_no_move_after_a_concurrent_change(store, monkeypatc
     with pytest.raises(Failure, match="no standby has taken"):
         remove(IP)
     assert store.get(MOVES + IP) == {None: "node2", "move": "node3"}.get(change)
+
+
+@pytest.mark.parametrize(("accepted", "is_kept"), [([], True), (["local-data"], False)])
+def test_the_last_removal_keeps_only_the_location_of_local_data(store, accepted, is_kept):
+    store.set(needs_of(APP), json.dumps({"local_data": ["/var/lib/app"], "accepted": accepted}))
+    store.set(claim_of(APP), json.dumps({"node": "node1"}))
+    remove(APP)
+    assert store.get(RECORD) is None
+    assert (store.get(claim_of(APP)) is not None) == is_kept

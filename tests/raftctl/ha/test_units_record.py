@@ -191,3 +191,35 @@ def test_a_forced_resume_releases_only_the_claim_of_a_silent_host(
     cluster.set(keys.HOLDS + UNIT, services.encode(services.Hold("node3", services.SAVED, 9)))
     assert raftctl("units", "resume", "--force", "app").code == 0
     assert record()["claim"]["in_use"] == in_use
+
+
+def test_data_on_is_refused_on_a_host_that_lacks_the_directory(refusal, record, cluster, tmp_path):
+    directory = tmp_path / "data"
+    cluster.set(keys.needs_of(UNIT), json.dumps({"local_data": [str(directory)]}))
+    cluster.set_claim(CLAIM._replace(in_use=()))
+    code, message = refusal("--data-on", "node1")
+    assert (code, "does not exist on this host" in message) == (6, True)
+    directory.mkdir()
+    assert record("--data-on", "node1")["claim"]["node"] == "node1"
+
+
+@pytest.mark.parametrize("command", [("units", "move", "app", "node1"), ("drain", "node2")])
+def test_a_disk_that_is_also_mounted_elsewhere_prevents_a_planned_move(raftctl, cluster, command):
+    cluster.enqueue(2, Status.RUNS)
+    cluster.enqueue(1, Status.WAITS)
+    report = agents.Report(agents.RUNNING, outside_mounts=("/mnt",))
+    cluster.set(keys.report_of(UNIT, 2), agents.encode(report))
+    revision = cluster.revision
+    result = raftctl(*command)
+    assert (result.code, cluster.revision) == (6, revision)
+    assert "also mounted on /mnt" in result.err
+
+
+def test_a_strict_drain_of_the_host_with_the_data_changes_nothing(raftctl, cluster, fake_node):
+    cluster.enqueue(2, Status.RUNS)
+    cluster.enqueue(1, WAITING)
+    report = agents.Report(agents.RUNNING, local_data=NEEDS.local_data)
+    cluster.set(keys.report_of(UNIT, 2), agents.encode(report))
+    result = raftctl("drain", "--strict", "node2")
+    assert (result.code, fake_node.asked("Drain")) == (6, [])
+    assert "node1 lacks its data in /var/lib/app" in result.err

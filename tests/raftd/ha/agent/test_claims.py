@@ -18,6 +18,7 @@ from tests.raftd.ha.agent.steps import (
     FENCED,
     hold,
     move_request,
+    report,
     resume,
     seconds_until,
     starts,
@@ -258,7 +259,10 @@ def test_a_partly_running_set_without_its_fence_keeps_its_claim(disk_world):
 def test_a_new_agent_keeps_the_fence_while_the_disk_is_mounted_outside_the_set(disk_world):
     world = disk_world(FENCED)
     machine = world["node1"]
+    assert report(world, "node1").outside_mounts == ()
     machine.has_outside_mount = True
+    world.run(3)
+    assert report(world, "node1").outside_mounts
     move_request(world, "node2")
     world.run(3)
     assert (machine.is_mounted, world.disk_users()) == (False, ["node1"])
