@@ -76,7 +76,8 @@ def section(heading, name):
         "10G": "32M",
         "luksFormat": _FAST_LUKS,
         "raftctl": "raftctl --timeout 60",
-        "--fence": "--ttl 60s",  # A watchdog would reset the guest whenever this machine stalls.
+        # A watchdog would reset the guest whenever this machine stalls.
+        "--fence": "--ttl 60s --accept no-failover",
     }
     for old, new in replacements.items():
         text = text.replace(old, new)
@@ -154,6 +155,9 @@ class SharedDiskLab(Lab):
         for name, mounts in SETS.items():
             guest.write(f"/etc/systemd/system/{name}.service", _SERVICE.format(mounts))
         guest.sh("echo DefaultDeviceTimeoutSec=400 >>/etc/systemd/system.conf")
+        # systemd would kill the node and the agents whenever this machine stalls.
+        guest.sh("echo ServiceWatchdogs=no >>/etc/systemd/system.conf")
+        guest.sh("systemctl service-watchdogs no")
         guest.sh("umask 077; echo only for tests >/etc/secret.key")
 
     def _follow(self, heading, name, partition):
@@ -211,10 +215,13 @@ class SharedDiskLab(Lab):
     def await_peer_as_holder(self, name):
         until(lambda: [*self._queue(name)][:1] == ["node3"], "the peer has the lock", _PATIENCE_S)
 
-    def move_to_host(self, name):
+    def release_peer(self, name):
         self.peer.sh(f"systemctl stop /srv/{name} {SETS[name]}")
         with self._locks.pop(name) as lock:
             lock.terminate()
+
+    def move_to_host(self, name):
+        self.release_peer(name)
         self.await_status("runs", name)
 
     def close(self):

@@ -1,15 +1,19 @@
 """The scenarios, which run in the order of `SCENARIOS`. The peer begins with both sets."""
 
+import json
 import re
 import shlex
+import time
 
-from raftd.workloads.status import Status
+from raftd.workloads.status import VETOED, Status
 from tests.hosts.disks.lab import note, until
 from tests.hosts.shared_disk.lab import DISK, SETS, section
 
 _RELATED = re.compile(
     r"srv-|dev-|systemd-(fsck|makefs|growfs|cryptsetup)@|.*-volume@|.*quota.*service"
 )
+_RETRY_S = 30
+"""An agent reads the UUIDs of its disks again within this time."""
 
 
 def related_units(guest):
@@ -104,6 +108,43 @@ def set_leaves_and_returns(lab, host, peer):
     assert int(host.sh(count)) == checks + 3
 
 
+def standby_has_another_volume(lab, host, peer):
+    """The standby can identify a logical volume only after its helper has activated the volume."""
+    record = json.loads(lab.ctl("-o json units record right"))
+    uuids = {mount["unit"]: mount["uuid"] for mount in record["mounts"]}
+    assert uuids["srv-right.mount"] == host.sh("blkid -p -o value -s UUID /dev/shared/right")
+    assert len(uuids) == 3
+    assert all(uuids.values()), uuids
+    starts = host.sh("cat /srv/*/starts").split()
+    lab.queue_peer("right")
+    host.sh("systemctl stop right")
+    lab.await_peer_as_holder("right")
+    peer.sh(
+        "lvchange --activate n shared/right; lvrename shared right original;"
+        " lvcreate --yes --size 32M --name right shared; mkfs.ext4 -q /dev/shared/right;"
+        " lvchange --activate n shared/right"
+    )
+
+    lab.release_peer("right")
+    veto = f"{Status.CANNOT_START}{VETOED}srv-right.mount is another file system"
+    lab.await_status(veto, "right")
+    until(lambda: volumes(host) == {"shared-left", "secret"}, "the volumes are closed")
+    assert "Connect that disk and reload systemd" in lab.ctl("doctor", None)
+    mounted = "journalctl -b -o cat _PID=1 | grep -c '^Mounted srv-right.mount'"
+    attempts = host.sh(mounted)
+    time.sleep(_RETRY_S)
+    assert host.sh(mounted) == attempts
+    assert json.loads(lab.ctl("-o json units record right"))["mounts"] == record["mounts"]
+    listing = peer.sh("lvchange --activate y shared/right; debugfs -R ls /dev/shared/right")
+    assert "lost+found" in listing
+    assert "starts" not in listing
+
+    peer.sh("lvremove --yes shared/right; lvrename shared original right")
+    host.sh("systemctl daemon-reload")
+    lab.await_status("runs", "right")
+    assert len(host.sh("cat /srv/*/starts").split()) == len(starts) + len(uuids)
+
+
 def holder_shuts_down(lab, host, peer):
     """systemd orders the stop of some helpers after that of the agent, which waits for them."""
     console = host.shut_down()
@@ -123,5 +164,6 @@ SCENARIOS = (
     holder_finds_the_same_helpers,
     forced_check,
     set_leaves_and_returns,
+    standby_has_another_volume,
     holder_shuts_down,
 )
