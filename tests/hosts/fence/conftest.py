@@ -25,7 +25,7 @@ APP = {
 def installed():
     if reason := debian.why_not() if os.environ.get("RAFTD_FENCE") else "use `make test-fence`":
         pytest.skip(reason)
-    tree = debian.system("bookworm", "iproute2", "kmod", "procps", "busybox-static")
+    tree = debian.system("bookworm", "iproute2", "kmod", "procps", "busybox-static", "udev")
     with debian.installed(tree, Path(os.environ[debian.PACKAGE])) as copy:
         (copy / "etc/raftd/units").mkdir()
         for path, text in APP.items():

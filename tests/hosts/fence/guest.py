@@ -1,7 +1,8 @@
 """`Guest`: a system tree in QEMU, with Debian's kernel and three emulated watchdogs.
 
 The chipset's iTCO is watchdog0 after each boot. The drivers for an i6300esb and for a BMC are
-installed, but not loaded. The guest has the address of node1, and a shell on port 23.
+installed, but not loaded. The guest has the address of node1, a shell on port 23, and an empty ext4
+file system on /dev/vdb.
 """
 
 from __future__ import annotations
@@ -43,14 +44,16 @@ for each in {MODULES}; do [ ! -e "$2/$each.ko" ] || cp "$2/$each.ko" initrd; don
 printf '[Socket]\\nListenStream=23\\nAccept=yes\\n' >shell.socket
 printf '[Service]\\nExecStart=-/bin/sh\\nStandardInput=socket\\n' >shell@.service
 mkdir -p sockets.target.wants; ln -sf ../shell.socket sockets.target.wants
-cd - >/dev/null; mke2fs -q -t ext4 -d "$1" disk 1G
+ln -sf /dev/null "$1/etc/udev/rules.d/80-drivers.rules"  # The tests load the drivers themselves.
+cd - >/dev/null; mke2fs -q -t ext4 -d "$1" disk 1G >/dev/null
+mke2fs -q -t ext4 data 16M >/dev/null
 rm "$1/etc/systemd/system/sockets.target.wants/shell.socket"
 """
 INSTALL_MODULES = "mkdir -p /lib/modules/$(uname -r); cp /root/*.ko /lib/modules/*/; depmod; sync"
 BOOT_S = 400
 _KERNEL = (
     "console=ttyS0 quiet no_timer_check mitigations=off cryptomgr.notests"
-    " systemd.hostname=node1 systemd.getty_auto=no"
+    " systemd.hostname=node1 systemd.getty_auto=no net.ifnames=0"
 )
 _ASK = "exec 3<>/dev/tcp/192.0.2.1/23; cat >&3; timeout 110 cat <&3"
 
@@ -82,6 +85,7 @@ class Guest:
         options = (
             f"-nodefaults -display none -m 1024 -kernel {kernel()}/vmlinuz -initrd initrd.cpio"
             " -drive file=disk,format=raw,if=virtio,cache=unsafe"
+            " -drive file=data,format=raw,if=virtio,cache=unsafe"
             " -serial file:guest.log -M q35 -global ICH9-LPC.noreboot=off -device i6300esb"
             " -device ipmi-bmc-sim,id=bmc -device isa-ipmi-kcs,bmc=bmc"
             " -nic tap,ifname=vb-guest,script=no,downscript=no,model=virtio-net-pci"

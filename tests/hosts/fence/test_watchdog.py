@@ -1,4 +1,5 @@
-"""node1 is a virtual machine with an iTCO watchdog. node2 and node3 are unfenced containers.
+"""node1 is a virtual machine with an iTCO watchdog and a data disk. node2 and node3 are containers.
+node2 has a FIFO in place of the watchdog, and a tmpfs in place of the disk.
 
 A boot takes long, so all tests share these hosts.
 """
@@ -17,6 +18,12 @@ from tests.support.waiting import wait_until
 
 INIT = f"raftd init --trust-network {' '.join(f'{n}={ip}' for n, ip in ADDRESSES.items())}"
 FENCED = "test -e /run/raftd-elect/app.service.fence; systemctl is-active app"
+DISK = "[Mount]\\nWhat=/dev/vdb\\nWhere=/srv/data\\n"
+STAND_IN = """
+mkfifo /dev/stand-in
+systemd-run -p Type=exec sh -c 'exec cat <>/dev/stand-in >/dev/null'
+systemctl start raftd-fence@stand-in
+"""
 
 pytestmark = [
     pytest.mark.system,
@@ -28,7 +35,9 @@ pytestmark = [
 @pytest.fixture(scope="module", autouse=True)
 def _cluster(hosts, guest):
     for node in ("node2", "node3"):
-        hosts[node].sh(f"rm /etc/raftd/units/app.toml; {INIT}; systemctl start raftd@{node}")
+        hosts[node].sh(f"{INIT}; systemctl start raftd@{node}")
+    hosts["node2"].sh(STAND_IN)
+    guest.sh(f"printf '{DISK}' >/etc/systemd/system/srv-data.mount; systemctl daemon-reload", 60)
     guest.sh(f"{INIT}; systemctl enable --now raftd@node1")
 
 
@@ -66,12 +75,22 @@ def test_a_host_that_stops_in_time_is_not_reset(holder, hosts):
     assert not holder.resets
 
 
-def test_a_process_in_the_mount_resets_the_host_before_the_next_one_starts(holder, hosts):
-    holder.sh("systemd-run -p Type=exec sh -c 'cd /srv/data; exec sleep infinity'; sleep 3")
+def test_a_process_in_the_mount_is_killed_and_the_host_is_not_reset(holder, hosts):
+    holder.sh("systemd-run -u busy -p Type=exec sh -c 'cd /srv/data; exec sleep infinity'; sleep 3")
+    cut, started = partition(hosts)
+    print(f"process in the mount: node2 started after {started - cut:.1f} s")
+    assert not holder.resets
+    assert holder.sh("systemctl show -P Result busy", 30) == "signal"
+    assert "/dev/vdb" not in holder.sh("cat /proc/mounts")
+
+
+def test_a_second_mount_resets_the_host_before_the_next_one_starts(holder, hosts):
+    """This is the manual's procedure to test the reset."""
+    holder.sh("mount --bind /srv/data /mnt")
     cut, started = partition(hosts)
     assert len(holder.resets) == 1
     reset = holder.resets.pop()
-    print(f"process in the mount: reset after {reset - cut:.1f} s,", end=" ")
+    print(f"second mount: reset after {reset - cut:.1f} s,", end=" ")
     print(f"node2 started after {started - cut:.1f} s")
     assert reset < started
     holder.sh("systemctl is-active raftd-elect@app", BOOT_S)
