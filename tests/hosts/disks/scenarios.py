@@ -252,7 +252,8 @@ _NAIVE = {
 
 @scenario
 def naive(lab, a, b):
-    """The control: DRBD without raftd's rules must lose writes, and raftd must report the risk."""
+    """The control: DRBD without raftd's rules must lose writes. raftd must report the risk, and
+    must not fail over until the administrator has accepted it."""
     lab.both("systemctl stop raftd-elect@writer")
     lab.both(lambda each: [each.write(*file) for file in _NAIVE.items()])
     lab.both(f"drbdmeta --force 0 v08 {SPARE} internal create-md; drbdadm up naive")
@@ -267,6 +268,9 @@ def naive(lab, a, b):
         lab.await_write(a)
     until(lambda: "does not manage (srv-naive.mount)" in lab.ctl("doctor", None), "it is reported")
     a.cut("raft", "drbd")
+    until(lambda: f"--confirm-off {a.name}" in lab.ctl("doctor", None), "the standby waits")
+    lab.assert_silent()
+    lab.ctl("units record naive --accept unfenced-disk")
     lab.await_write(b)
     lost = lab.lost("/srv/naive")
     note(f"  the naive recipe lost {len(lost)} of {len(lab.acknowledged)} acknowledged writes")
