@@ -21,9 +21,14 @@ class Reset(NamedTuple):
 def resets(session: Session, unit: str, since: int) -> list[Reset]:
     """Return the resets that the unit's agents first reported after revision `since`, oldest first.
 
-    An agent repeats its host's last reset in each report. Raises Failure."""
+    An agent repeats its host's last reset in each report. A host reports a reset only after its
+    boot, so one that happened before that revision is omitted. Raises Failure."""
     first: dict[Reset, int] = {}
+    since_ms = 0
     for event in islice(history(session, f"{AGENTS}{unit}/", prefix=True), SEARCHED):
+        if event["revision"] <= since:
+            since_ms = max(since_ms, event["time_ms"])
         if time_ms := agents.decode(text(event.get("value"))).reset_ms:
             first[Reset(time_ms, event["node"])] = event["revision"]
-    return sorted(each for each, revision in first.items() if revision > since)
+    reported = [reset for reset, revision in first.items() if revision > since]
+    return sorted(reset for reset in reported if reset.time_ms >= since_ms)

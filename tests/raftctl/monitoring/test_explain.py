@@ -200,6 +200,14 @@ def test_a_reset_is_the_cause_unless_it_came_before_the_last_start(daemon, raftc
     assert (found["unknown"] is None) != is_earlier
 
 
+def test_a_reset_that_is_reported_late_does_not_explain_a_later_move(daemon, raftctl):
+    key = "raftd/agents/web.service/1"
+    before_start = (key, "b", agents.encode(agents.Report()))
+    old_reset = (key, "c", agents.encode(agents.Report(reset_ms=1)))
+    serve(daemon, before_start, FIRST, old_reset, (KEY, "b", encode(Move("b", "a", UNRECORDED))))
+    assert "watchdog" not in raftctl("explain", "web").text
+
+
 @pytest.mark.parametrize(
     ("words", "code", "said"),
     [
