@@ -9,7 +9,9 @@ from raftd.workloads.set_records import CONTAINERS, Needs
 UNITS = ("app.service", "srv.mount")
 
 
-@pytest.mark.parametrize("fields", [{"machine": "1", "hazards": ("srv.mount",)}, {}], ids=str)
+@pytest.mark.parametrize(
+    "fields", [{"machine": "1", "hazards": ("srv.mount",)}, {}], ids=["new", "old"]
+)
 def test_a_shared_disk_needs_an_armed_fence(fields):
     fenced = agents.Report(agents.RUNNING, UNITS, fence=agents.FENCE_ON, **fields)
     assert risk_of_closing(fenced, [fenced], Needs()) == ""

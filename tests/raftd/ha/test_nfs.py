@@ -43,7 +43,7 @@ def _server(host, monkeypatch):
     monkeypatch.setattr(os, "geteuid", os.getuid)  # the owner of the settings file
     mounts = [
         Mount("1", "147:100", "/", "/export/bound", is_writable=True, kind="ext4", source=""),
-        Mount("2", "8:1", "/", "/home", is_writable=True, kind="ext4"),
+        Mount("2", "8:1", "/", "/home", is_writable=True, kind="ext4", source=""),
     ]
     monkeypatch.setattr(nfs, "read_mounts", lambda: mounts)
     host.arrange(FROZEN)
