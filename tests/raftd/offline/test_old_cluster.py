@@ -9,7 +9,6 @@ import pytest
 from raftd.workloads.keys import OLD_VOTERS
 from tests.raftd.offline.node import MEMBERS, cluster_id, configuration, plan_hash, raftd, value
 from tests.raftd.offline.restoring import next_command, recover, restore, save
-from tests.support.certificates import needs_openssl
 
 REFUSAL = f"still responds (n2 at {MEMBERS['n2']}, n3 at {MEMBERS['n3']})"
 
@@ -62,7 +61,6 @@ def test_restore_refuses_before_it_changes_the_configuration(tmp_path, running_n
     assert not (tmp_path / "new").exists()
 
 
-@needs_openssl
 def test_restore_with_tokens_refuses_too(tmp_path, running_nodes):
     running_nodes.update(("n2", "n3"))
     config = configuration(tmp_path, "n1")
