@@ -33,8 +33,13 @@ def failures(session: Session, unit: str, since: int) -> Failures:
             reports[node] = report
     last: dict[str, str] = {}
     unclear = set()
+    repaired = set()
     for node, state in _writes(session, f"{UNITS}{unit}/", since):
         status, report = Status.of(state), reports.get(node, agents.Report())
+        if status.works:
+            repaired.add(node)
+        if status is Status.CANNOT_START and node in repaired:
+            continue  # A standby's obstacle that has disappeared needs no attention.
         if status is Status.UNFIT and (report.check != agents.CHECK_FAILS or report.exclusive):
             if not report.check:
                 unclear.add(node)

@@ -200,6 +200,14 @@ def test_a_reset_is_the_cause_unless_it_came_before_the_last_start(daemon, raftc
     assert (found["unknown"] is None) != is_earlier
 
 
+@pytest.mark.parametrize("is_repaired", [False, True])
+def test_a_standby_is_not_blamed_for_an_obstacle_that_has_gone(daemon, raftctl, is_repaired):
+    obstacle = place(3, "c", f"{Status.CANNOT_START}/usr/bin/web is missing")
+    repair = [place(3, "c", Status.WAITS)] if is_repaired else []
+    serve(daemon, FIRST, obstacle, *repair, (KEY, "b", encode(Move("b", "a", UNRECORDED))))
+    assert ("is missing" in raftctl("explain", "web").text) != is_repaired
+
+
 def test_a_reset_that_is_reported_late_does_not_explain_a_later_move(daemon, raftctl):
     key = "raftd/agents/web.service/1"
     before_start = (key, "b", agents.encode(agents.Report()))
