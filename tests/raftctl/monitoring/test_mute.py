@@ -42,7 +42,11 @@ def result(raftctl, *words):
 
 def test_both_commands_are_idempotent_with_either_spelling(raftctl, keys):
     listed = {"code": LOCAL, "subject": "db", "until_ms": None, "matches": ["db.service"]}
-    assert result(raftctl, "mute", LOCAL, "db") == listed | {"changed": True, "warnings": []}
+    muted = result(raftctl, "mute", LOCAL, "db")
+    blocks_reboot, no_failover = muted.pop("warnings")
+    assert muted == listed | {"changed": True}
+    assert "can still block a reboot" in blocks_reboot
+    assert "`raftctl units record db --accept local-data`" in no_failover
     assert not result(raftctl, "mute", LOCAL, "db.service")["changed"]
     assert keys == {f"raftd/mutes/{LOCAL}/db": FOREVER}
     assert result(raftctl, "mute") == listed
