@@ -11,8 +11,8 @@ from raftd.ha.systemd.unit_set import Graph, is_replicated, is_shared_disk
 
 
 def risks(graph: Graph, members: Collection[str]) -> Iterator[str]:
-    """Describe each unit outside the set that would start by itself and mount one of the set's
-    disks, and the remedy. `members` are the units of the set."""
+    """Describe each unit outside the set that would start automatically and mount one of the
+    set's disks, and the remedy. `members` are the units of the set."""
     for mount in _disk_mounts(graph, members):
         stopped = {*members, mount}
         for user in graph[mount].pulled_by:
