@@ -27,9 +27,6 @@ TICKS_IN_TTL = 15
 MARGIN = 1.0
 MARGIN_PART = 7
 """The leader waits MARGIN seconds beyond the TTL, or 1/MARGIN_PART of the TTL if that is less."""
-FOUNDING_WAIT = (FOUNDING_TTL_MS / 1000 + GRACE) * (1 + SLEWED_CLOCK_ERROR) + MARGIN
-"""Seconds for which the founding lease lasts. It represents all leases of the old cluster, one of
-which may have been a direct lease with the grace period, so it lasts as long as that."""
 FREEZE_THRESHOLD = 2.0
 """A gap of more seconds between two checks means that the process was frozen. Keep-alives may then
 be waiting in its sockets."""
@@ -56,6 +53,12 @@ def tick(ttl_ms: float) -> float:
 def margin(ttl_ms: int, *, is_direct: bool = False) -> float:
     """Return the seconds that a lease lasts beyond its TTL and the clock error."""
     return tick(ttl_ms) / 2 if is_direct else min(MARGIN, ttl_ms / 1000 / MARGIN_PART)
+
+
+def founding_wait() -> float:
+    """Return the seconds for which the founding lease lasts. It represents all leases of the old
+    cluster, including a direct lease with the grace period, so it lasts as long as that."""
+    return (FOUNDING_TTL_MS / 1000 + GRACE) * (1 + SLEWED_CLOCK_ERROR) + MARGIN
 
 
 def slew_allowance_ms(ttl_ms: int, *, is_direct: bool) -> int:
@@ -158,7 +161,7 @@ class LeaseTimes:
     def _end(self, lease: Lease) -> float:
         """Return when the lease expires."""
         if lease.id == FOUNDING:
-            return self._renewed[lease.id] + FOUNDING_WAIT
+            return self._renewed[lease.id] + founding_wait()
         ttl = lease.ttl_ms / 1000
         return self._renewed[lease.id] + ttl * (1 + CLOCK_ERROR) + margin(lease.ttl_ms)
 

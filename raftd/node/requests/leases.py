@@ -36,7 +36,7 @@ from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
 from raftd.node.requests.keep_alives import KeepAlives
-from raftd.node.requests.lease_times import FOUNDING_WAIT, LeaseTimes, is_long
+from raftd.node.requests.lease_times import LeaseTimes, founding_wait, is_long
 from raftd.node.requests.peer_calls import at_known_leader, at_leader, attempt
 from raftd.node.requests.reads import Reads
 from raftd.node.requests.writes import Writes
@@ -145,7 +145,7 @@ class Leases:
 
     def wait_for_old_cluster(self) -> None:
         """Begin the wait after a restore again, because the old cluster can still renew leases."""
-        self._old_cluster_until = trio.current_time() + FOUNDING_WAIT
+        self._old_cluster_until = trio.current_time() + founding_wait()
 
     @property
     def waits_for_old_cluster(self) -> bool:

@@ -9,7 +9,7 @@ import trio
 from raftd.errors import CallFailed
 from raftd.node.admin.old_cluster import INTERVAL_S
 from raftd.node.peers.old_voters import OldVoters
-from raftd.node.requests.lease_times import FOUNDING_WAIT
+from raftd.node.requests.lease_times import founding_wait
 from raftd.offline import old_cluster
 from raftd.offline.stopped import new_identity, seed
 from raftd.raft.configuration import Configuration
@@ -30,7 +30,7 @@ NAMES = ("n1", "n2", "n3")
 VOTERS = OldVoters({name: f"tcp://{name}.old:7001" for name in NAMES})
 OLD = "a node of the old cluster"
 NOBODY = bytes(16)
-WHOLE_WAIT = FOUNDING_WAIT + INTERVAL_S + 5
+WHOLE_WAIT = founding_wait() + INTERVAL_S + 5
 
 
 class OldAddresses:
@@ -114,7 +114,7 @@ async def test_the_wait_begins_when_the_old_majority_is_gone(tmp_path, old):
         assert (finding.host, finding.command) == ("n1.old", "systemctl disable --now raftd@n1")
 
         del old.occupants["n1"]
-        await trio.sleep(FOUNDING_WAIT - INTERVAL_S - 5)
+        await trio.sleep(founding_wait() - INTERVAL_S - 5)
         assert list(await findings(host)) == ["restore-waiting"]
         assert not await grants(host), "the old cluster's leases may still be in use"
         await trio.sleep(INTERVAL_S + 10)

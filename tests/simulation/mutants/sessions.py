@@ -90,7 +90,7 @@ def leader_renews_direct_leases(patches):
 
 @mutation("the founding lease has no grace", story=stories.restore_after_the_longest_promise)
 def founding_lease_without_grace(patches):
-    patches.edit(LeaseTimes, "_end", "GRACE if", "0 if")
+    patches.edit(lease_times, "founding_wait", " + GRACE", "")
 
 
 # ---- slewed clocks
