@@ -7,6 +7,7 @@ import signal
 import struct
 from collections.abc import Collection
 from contextlib import suppress
+from itertools import chain
 from typing import NamedTuple
 
 from raftd.ha.base.mount_table import Mount, read_mounts
@@ -37,12 +38,13 @@ def mounts_of(source: str) -> DiskMounts:
     def is_on_disk(mount: Mount) -> bool:
         return mount.source.startswith("/dev/") and os.path.realpath(mount.source) == path
 
-    for process in ("self", *(pids[0] for pids in namespaces.processes())):
-        mount = next(filter(is_on_disk, read_mounts(f"/proc/{process}")), None)
-        if mount is not None:
-            views = [view for view in read_mounts() if view.device == mount.device]
-            return DiskMounts(mount.device, tuple(view.directory for view in views))
-    return DiskMounts()
+    host_mounts = read_mounts()
+    # A holder calls this every second, so it lists the processes only if the host lacks the mount.
+    mount = next(filter(is_on_disk, chain(host_mounts, namespaces.all_mounts())), None)
+    if mount is None:
+        return DiskMounts()
+    directories = [view.directory for view in host_mounts if view.device == mount.device]
+    return DiskMounts(mount.device, tuple(directories))
 
 
 def clear_disk(source: str, directory: str, set_directories: Collection[str]) -> None:

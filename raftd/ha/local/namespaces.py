@@ -46,7 +46,13 @@ def evict(device: str, directory: str, kill: Callable[[str], None]) -> None:
                 kill(pid)
 
 
-def processes() -> list[list[str]]:
+def all_mounts() -> Iterator[Mount]:
+    """Yield the mounts of every mount namespace that has a process."""
+    for pids in _processes():
+        yield from read_mounts(f"/proc/{pids[0]}")
+
+
+def _processes() -> list[list[str]]:
     """Return the PIDs in each mount namespace."""
     found: dict[str, list[str]] = {}
     for pid in filter(str.isdecimal, names_in("/proc")):
@@ -59,7 +65,7 @@ def _namespaces(device: str, directory: str) -> Iterator[tuple[list[str], bool]]
     """Yield the processes of each other namespace with the device, and whether it has only a copy
     of the host's mount. A container may have a volume at the same path, but has another root."""
     own_roots = _root_file_systems(read_mounts())
-    for pids in processes():
+    for pids in _processes():
         if "1" in pids or str(os.getpid()) in pids:
             continue
         mounts = read_mounts(f"/proc/{pids[0]}")

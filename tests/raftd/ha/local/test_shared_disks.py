@@ -6,15 +6,21 @@ import os
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
-from raftd.ha.local import disk_processes
+from raftd.ha.base.mount_table import Mount
+from raftd.ha.local import disk_processes, namespaces
 from raftd.ha.local.disk_processes import clear_disk, mounts_of
-from raftd.ha.local.setup import hazards_of
+from raftd.ha.local.settings import Settings
+from raftd.ha.local.setup import hazards_of, setup_of
+from raftd.ha.local.shared_disks import SharedDisks
 from raftd.ha.systemd.mounts import Mounts, find_mounts, foreign_disks
 from raftd.ha.systemd.unit_set import BIND_MOUNTS, discover
-from raftd.workloads.set_records import CONTAINERS
+from raftd.workloads.set_records import CONTAINERS, Claimant, SetRecord
+from tests.raftd.ha.agent.elections_host import FakeProbe
+from tests.raftd.ha.agent.steps import FENCED
 from tests.raftd.ha.unit_graph import APP, BOOT, graph
 from tests.support.paths import REPOSITORY
 
@@ -50,6 +56,49 @@ def test_a_shared_disk_belongs_to_the_set_although_another_unit_uses_it():
 def test_any_other_mount_stays_outside_the_set_while_another_unit_uses_it(kind):
     members, mounts = discovered(**NO_SHARED_DISKS[kind])
     assert (members, mounts.disks, mounts.contested) == ([APP], [], [])
+
+
+def test_a_disk_that_two_sets_need_keeps_the_set_on_its_host_despite_a_fence():
+    units = graph(*NEEDS_MOUNT, *HAS_USER)
+    units.units[MOUNT] = units[MOUNT]._replace(what="/dev/sdb")
+    members = discover(units, APP, others=[DUMP], fences=True)
+    mounts = find_mounts(units, members)
+    assert (mounts.disks, mounts.contested) == ([], [MOUNT])
+
+    setup = setup_of(members, mounts, Settings(FENCED), {}, hazards=(), local_data=())
+    holder = Claimant("node1", "machine1", "cluster")
+    record = SetRecord(APP).claimed(holder, 1, setup, is_fenced=True)
+    assert (record.data_node, record.claim.in_use) == ("node1", (MOUNT,))
+
+
+def test_only_the_running_units_that_require_a_disk_are_stopped_before_its_users_are_killed():
+    wants = ("cache.service pulls srv.mount", "cache.service is active")
+    stopped = ("idle.service pulls srv.mount", "idle.service requires srv.mount")
+    units = graph(*NEEDS_MOUNT, *HAS_USER, *wants, *stopped)
+    calls = []
+
+    def clear(*arguments):
+        calls.append(arguments)
+        return FakeProbe(0)
+
+    runner = SimpleNamespace(
+        mounts=Mounts(disks=[MOUNT]),
+        units={MOUNT: units[MOUNT]},
+        known_graph=lambda _: units,
+        source_of=lambda _: "/dev/sdb",
+        systemctl=SimpleNamespace(run=lambda _, *words: calls.append(words)),
+    )
+    SharedDisks(runner, SimpleNamespace(now=lambda: 0, clear_disk=clear)).stop_users(None)
+    assert calls[0][:2] == ("stop", "--")
+    assert set(calls[0][2:]) == {DUMP}
+    assert calls[1:] == [("/dev/sdb", "/srv", ["/srv"])]
+
+
+def test_the_processes_are_not_listed_while_the_host_has_the_mount(monkeypatch):
+    mount = Mount("1", "8:16", "/", "/srv", True, "ext4", "/dev/sdb")
+    monkeypatch.setattr(disk_processes, "read_mounts", lambda: [mount])
+    monkeypatch.setattr(namespaces, "names_in", lambda _: pytest.fail("/proc was listed"))
+    assert mounts_of("/dev/sdb") == ("8:16", ("/srv",))
 
 
 def test_drbd_is_foreign_unless_raftd_manages_it():
