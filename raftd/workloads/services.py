@@ -84,6 +84,14 @@ class Move(NamedTuple):
     before: str = ""
     reason: str = ""
     time_ms: int = 0
+    target: str = ""
+    """The node for which an administrator or a failback has stopped the set, if that is known."""
+
+    def completed_by(self, node: str) -> Move:
+        """Return the record after `node` has started the set."""
+        if self.target in {"", node}:
+            return self._replace(node=node)
+        return self._replace(node=node, reason=f"its move to {self.target} has failed")
 
     @property
     def is_failover(self) -> bool:

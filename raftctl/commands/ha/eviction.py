@@ -144,7 +144,7 @@ class Eviction:
         value = below(self._session, SERVICES).get(unit, "")
         if services.decode(services.Move(), value).node != self._node:
             return  # The holder never started the set, so the record of the last stop still holds.
-        move = services.Move("", self._node, reason, int(time.time() * 1000))
+        move = services.Move("", self._node, reason, int(time.time() * 1000), self._target or "")
         record = Put(f"{SERVICES}{unit}", services.encode(move))
         still_holds = Compare(place_of(unit, lease), ">", created=0)
         survey.do(self._session, calls.txn(Txn([still_holds], [record])))

@@ -373,13 +373,16 @@ class Queue:
         item = self.get(f"{SERVICES}{self.unit}")
         last = services.decode(Move(reason=services.FIRST_START), item.value if item else "")
         if not last.node:
-            self._record(place, last._replace(node=node))
+            self._record(place, last.completed_by(node))
         elif last.node != node:  # the previous holder has not recorded its stop
             self._record(place, Move(node, last.node, services.UNRECORDED))
 
     def record_stop(self, place: QueuePlace, reason: str) -> None:
         """Begin the record of a move away from this host. The next holder completes it."""
-        self._record(place, Move("", self.own(place).node, reason))
+        is_requested = reason in {services.WAS_MOVED, services.RETURNED}
+        request = self.get(f"{MOVES}{self.unit}") if is_requested else None
+        target = request.value.decode(errors="replace") if request else ""
+        self._record(place, Move("", self.own(place).node, reason, target=target))
 
     def drop_record(self) -> None:
         """Delete the records of the unit's last moves and last holder if its queue is empty."""

@@ -14,6 +14,7 @@ from tests.raftd.ha.agent.steps import (
     CHECK,
     FENCED,
     USUAL,
+    last_move,
     move_request,
     seconds_until,
     starts,
@@ -48,6 +49,13 @@ def test_a_host_that_lacks_what_the_set_needs_does_not_start_it(disk_world, lack
     seconds_until(world, lambda: world.running() == ["node1"], 5)
     assert [machine.mounts for machine in world.machines.values()] == [2, *mounts[1:]]
     assert max(mounts) == 1
+
+
+def test_a_move_that_its_target_vetoes_is_recorded_as_failed(disk_world):
+    world = disk_world(node2=LACKS["volume"][0])
+    move_request(world, "node2")
+    world.run(10)
+    assert last_move(world) == (*world.running(), "node1", "its move to node2 has failed")
 
 
 @pytest.mark.parametrize(
