@@ -265,6 +265,7 @@ def _change(session: CommandSession, action: str, name: str, done: str, **parame
         holders = members_units.await_failovers(session, pending) if pending else {}
         units = {unit: holders.get(unit, holder) for unit, holder in units.items()}
         units = members_units.move_away(session, name, units) if moves else units
+    manual_steps = members_units.manual_steps(session, name, units)
     reminder = clients_ca.reminder(session) if action in {"add", "remove", "replace"} else {}
     answer = call()
     change: Change = answer["report"]
@@ -283,7 +284,8 @@ def _change(session: CommandSession, action: str, name: str, done: str, **parame
     elif change["already"]:
         session.printer.lines([clean(f"nothing to do: {change.get('refused')}")])
     else:
-        notes = [*members_units.describe(name, units, is_removed=is_removed), *more.values()]
+        notes = members_units.describe(name, units, is_removed=is_removed)
+        notes += [*manual_steps, *more.values()]
         # Only the file for the new host goes to standard output, so that `>` can save it.
         say = _to_stderr if action in {"add", "replace"} else session.printer.lines
         say(_lines(session, change, notes, done.format(name=name)))

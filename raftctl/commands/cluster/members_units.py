@@ -21,9 +21,10 @@ from raftd.client.values import Compare, Delete, Put, Txn
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
-from raftd.ha.cluster import survey
+from raftd.ha.cluster import records, survey
 from raftd.ha.cluster.session import Session, fetch_status
 from raftd.ha.cluster.survey import Survey
+from raftd.workloads import vetoes
 from raftd.workloads.condition import Service
 from raftd.workloads.keys import MOVES, place_of
 from raftd.workloads.services import Candidate, agent_of
@@ -164,6 +165,32 @@ def _is_moving(cluster: Survey, unit: str, node: str) -> bool:
     if holder.node == node:
         return unit in cluster.moves
     return holder.status is Status.WAITS  # The new holder has yet to start the service.
+
+
+def manual_steps(session: Session, node: str, units: Holders) -> list[str]:
+    """Describe the services that do not start elsewhere if their holder `node` is removed."""
+    steps = []
+    for unit, holder in units.items():
+        if holder.node != node:
+            continue
+        try:
+            record = records.read(session, unit, stale=True)
+        except Failure:
+            session.close()  # a response may still be in flight
+            break
+        hazards = record.needs.unaccepted(record.claim.in_use)
+        if record.data_node == node:
+            steps.append(
+                f"no other host starts {unit} until you copy {', '.join(record.needs.local_data)}"
+                f" from {node}, and run {vetoes.command(unit, '--data-on', 'NODE')}"
+            )
+        elif hazards and record.claim.node == node:
+            steps.append(
+                f"a removed member cannot release {vetoes.describe(hazards)}: if {unit} has not"
+                f" moved first, power {node} off, and run"
+                f" {vetoes.command(unit, '--confirm-off', node)}"
+            )
+    return [clean(step) for step in steps]
 
 
 def describe(node: str, units: Holders, *, is_removed: bool) -> list[str]:

@@ -23,10 +23,11 @@ from raftd.ha.base import formats as words
 from raftd.ha.base import text
 from raftd.ha.cluster.survey import Survey
 from raftd.workloads.services import Candidate
-from raftd.workloads.status import Status
+from raftd.workloads.status import VETOED, Status
 
 _HEADS = (Column("UNIT"), Column("NODE"), Column("STATE"), Column("SINCE"), Column("NEXT"))
 _NO_AGENT = "no agent"
+_VETOED = f"{Status.CANNOT_START}{VETOED}see below"
 _EXAMPLES = """
 raftctl units
 raftctl units add nginx --address 192.0.2.10/24
@@ -104,6 +105,8 @@ def _hints(name: str, found: Survey, contact: Contact) -> Iterator[str]:
     yield from contact.hints(name, holder.node)
     if holder.status in {Status.AILING, Status.UNFIT}:
         yield f"{name} on {holder.node}: {holder.state}; for the reason, run `raftctl doctor`"
+    elif holder.is_vetoed:
+        yield f"{name} on {holder.node} {holder.state}"
     elif holder.has_failed:
         yield f"{name} {holder.state}: for details, run `systemctl status {name}` on {holder.node}"
     if len(found.units[name]) == 1:
@@ -141,9 +144,11 @@ def _row(name: str, found: Survey, contact: Contact) -> list[Cell]:
     if name not in found.units:
         return [Cell(name), Cell("-"), Cell(_NO_AGENT, "bad"), Cell("-"), Cell("nobody", "bad")]
     holder = found.units[name][0]
-    state = Cell(_state(holder), "bad" if holder.has_failed else "")
+    # The reason for a veto takes several sentences, so it follows the table.
+    summary = _VETOED if holder.is_vetoed else _state(holder)
+    state = Cell(summary, "bad" if holder.has_failed else "")
     if not _is_confirmed(name, holder, contact):
-        state = Cell(f"{_state(holder)} (unconfirmed)", "bad")
+        state = Cell(f"{summary} (unconfirmed)", "bad")
     return [
         Cell(name),
         Cell(holder.node),

@@ -9,6 +9,7 @@ from raftd.workloads import agents, keys, services
 from raftd.workloads.set_records import DataClaim, Needs
 from raftd.workloads.status import VETOED, Status
 from tests.raftctl.clock import Clock
+from tests.raftctl.cluster import change_reports
 from tests.raftctl.key_store import KeyStore
 from tests.support import canned
 
@@ -223,3 +224,23 @@ def test_a_strict_drain_of_the_host_with_the_data_changes_nothing(raftctl, clust
     result = raftctl("drain", "--strict", "node2")
     assert (result.code, fake_node.asked("Drain")) == (6, [])
     assert "node1 lacks its data in /var/lib/app" in result.err
+
+
+def test_a_veto_follows_the_table_of_units(raftctl):
+    _, row, hint, *_ = raftctl("units").text.splitlines()
+    assert "  is broken: cannot start: vetoed: see below  " in row
+    assert hint == f"{UNIT} on node2 {WAITING}"
+
+
+@pytest.mark.parametrize(
+    ("needs", "remedy"),
+    [(NEEDS, "--data-on NODE`"), (NEEDS._replace(local_data=()), "--confirm-off node2`")],
+)
+def test_a_removal_of_the_holder_prints_how_to_start_the_set(
+    raftctl, cluster, fake_node, needs, remedy
+):
+    cluster.enqueue(2, Status.RUNS)
+    cluster.set(keys.needs_of(UNIT), json.dumps(needs._asdict()))
+    cluster.set_claim(CLAIM._replace(node="node2"))
+    fake_node.answers["ChangeMembers"] = change_reports.report()
+    assert remedy in raftctl("members", "remove", "node2", "--dry-run").text
