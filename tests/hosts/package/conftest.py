@@ -17,6 +17,7 @@ from tests.compatibility.upgrade import history
 from tests.hosts.package import debian, earlier
 from tests.hosts.package.ansible import Site
 from tests.hosts.package.hosts import Hosts
+from tests.hosts.package.loop_disks import loop_disk
 from tests.hosts.package.machine import Machine
 from tests.hosts.package.services import SERVICES
 
@@ -156,3 +157,9 @@ def site(system, shared, tmp_path):
     """Three hosts without the package, and a control host with Ansible and the example."""
     with Site.boot(system, shared, tmp_path) as site:
         yield site
+
+
+@pytest.fixture
+def disk() -> Iterator[str]:
+    with loop_disk() as device:
+        yield device

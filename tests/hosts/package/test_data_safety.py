@@ -29,12 +29,6 @@ ADD_DB = "add db --accept no-failover"
 PATIENCE_S = 90
 
 
-@pytest.fixture
-def disk():
-    with loop_disk() as device:
-        yield device
-
-
 def starts(host, name):
     return int(host.sh(f"cat /var/{name}-starts 2>/dev/null | wc -l"))
 

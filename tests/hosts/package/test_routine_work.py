@@ -4,19 +4,15 @@ import pytest
 
 from tests.hosts.package import sets
 from tests.hosts.package.elected import APP, install, moves_from, turns
+from tests.hosts.package.loop_disks import MOUNT, connect, is_mounted
 from tests.hosts.package.units_command import UNITS, owners, refused, units
 
 pytestmark = pytest.mark.long
 IP, OTHER = "192.0.2.10", "192.0.2.11"
-FSCK = "systemd-fsck@dev-sdb1.service"
-DISK_UNITS = {
-    FSCK: "[Unit]\nDefaultDependencies=no\n[Service]\nRemainAfterExit=yes\nExecStart=/bin/true\n",
-    "srv-db.mount": f"[Unit]\nRequires={FSCK}\n[Mount]\nWhat=tmpfs\nWhere=/srv/db\nType=tmpfs\n",
-    "db.service": f"[Unit]\nRequiresMountsFor=/srv/db\n{sets.SLEEPS}",
-    "dump.service": f"[Unit]\nRequiresMountsFor=/srv/db\n{sets.SLEEPS}",
+DUMP_UNITS = {
+    "dump.service": f"[Unit]\nRequiresMountsFor=/srv/data\n{sets.SLEEPS}",
     "dump.timer": "[Timer]\nOnCalendar=yearly\n[Install]\nWantedBy=timers.target\n",
 }
-"""Containers have no block devices, so the file system check makes the mount count as a disk."""
 
 
 def at_terminal(host, command):
@@ -112,17 +108,18 @@ def test_hosts_that_have_missed_a_change_are_pointed_out(servers):
     assert third.show("app", "ActiveState") == "inactive"
 
 
-def test_a_standby_is_not_removed_while_a_timer_would_mount_the_holders_disk(servers):
+def test_a_standby_is_not_removed_while_a_timer_would_mount_the_holders_disk(disk, servers):
     first, second, _ = servers.values()
     for host in (first, second):
-        for name, text in DISK_UNITS.items():
+        for name, text in DUMP_UNITS.items():
             host.write(f"{UNITS}/{name}", text)
+        connect(host, disk)
         host.sh("systemctl enable --now raftd-elect@db")
         host.until(f"raftctl units show db | grep -E '{host.name}: (runs|waits)'")
     second.sh("systemctl enable --now dump.timer")
     assert "`systemctl disable --now dump.timer`" in refused(second, "remove db")
     second.sh("systemctl stop dump.timer")
-    assert "dump.service would mount srv-db.mount" in refused(second, "remove db")
+    assert f"dump.service would mount {MOUNT}" in refused(second, "remove db")
     second.sh("systemctl disable dump.timer")
     assert units(second, "remove db")["remaining"] == ["node1"]
-    assert [sets.active(host, "srv-db.mount") for host in (first, second)] == [["srv-db.mount"], []]
+    assert (is_mounted(first), is_mounted(second)) == (True, False)
