@@ -29,22 +29,22 @@ class SharedDisks:
         """Whether the host mounts each directory at boot, as of `Runner.generation`."""
         self._generation: int | None = None
 
-    def stop_users(self, wait: Wait) -> None:
-        """Before the unmount, stop the units that require a disk, and kill all other users."""
+    def running_users(self, wait: Wait) -> list[str]:
+        """Return the running units that require one of the mounted disks."""
         runner = self._runner
         mounted = self._mounted()
-        if not mounted:
-            return
         dependents: set[str] = set()
         for disk in mounted:
             dependents.update(runner.units[disk].pulled_by)
         graph = runner.known_graph(wait)
         graph.load(dependents)
         running = [name for name in sorted(dependents - mounted) if not graph[name].has_ended]
-        users = [name for name in running if not mounted.isdisjoint(graph[name].requires)]
-        if users:
-            runner.systemctl.run(wait, "stop", "--", *users)
-        self._kill_and_wait(mounted, wait)
+        return [name for name in running if not mounted.isdisjoint(graph[name].requires)]
+
+    def prepare_unmount(self, wait: Wait) -> None:
+        """Kill the processes that still use a mounted disk."""
+        if mounted := self._mounted():
+            self._kill_and_wait(mounted, wait)
 
     def clear(self, wait: Wait) -> list[str]:
         """After the unmount, kill what still uses a disk. Describe the disks that stay in use."""

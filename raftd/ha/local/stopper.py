@@ -50,7 +50,9 @@ class Stopper:
             runner.refresh(wait)
         remaining = [member for member in runner.members if runner.is_remaining(member)]
         if all(member.role == "mount" for member in remaining):
-            self.disks.stop_users(wait)
+            if users := self.disks.running_users(wait):
+                self._run_stop(users, wait)
+            self.disks.prepare_unmount(wait)
             self._stop(remaining, wait)
         left = self._left_of(runner.members) or self.disks.clear(wait)
         if left:
@@ -143,9 +145,15 @@ class Stopper:
 
     def _stop(self, members: Sequence[SetUnit], wait: Wait) -> None:
         """Run `systemctl stop` for these units, and then kill the processes that it leaves."""
-        runner = self._runner
         if not members:
             return
+        self._run_stop([member.name for member in members], wait)
+        self._runner.update(wait)
+        self._kill_leftovers(members)
+
+    def _run_stop(self, names: Sequence[str], wait: Wait) -> None:
+        """Run `systemctl stop`, and resolve a deadlock with the stop of the agent itself."""
+        runner = self._runner
         poll_at = self._host.now() + CHANGING_S
         # If the elected unit was last seen stopped, its start was interrupted, and systemd has not
         # been asked for its processes yet.
@@ -159,16 +167,13 @@ class Stopper:
             if self._host.now() < poll_at:
                 return
             if self._host.must_exit or not knows_processes:
-                self._unblock(members, wait)
+                self._unblock(names, wait)
                 poll_at = self._host.now() + CHANGING_S
                 knows_processes = True
 
-        names = [member.name for member in members]
         runner.systemctl.run(poll_meanwhile, "stop", "--", *names)
-        runner.update(wait)
-        self._kill_leftovers(members)
 
-    def _unblock(self, stopping: Sequence[SetUnit], wait: Wait) -> None:
+    def _unblock(self, stopping: Sequence[str], wait: Wait) -> None:
         """Update the units' states, and stop those whose stop jobs are deadlocked with the agent's.
 
         While the agent itself is being stopped, systemd can make a unit's stop job wait for the
@@ -177,9 +182,9 @@ class Stopper:
         runner = self._runner
         runner.update(wait)
         graph = runner.known_graph(wait)
-        # Storage helpers stop separately, after all members.
-        helpers = [unit.name for unit in stopping if unit.name in runner.helper_units]
-        candidates = helpers or list(runner.units)
+        # Storage helpers and the other users of a disk stop separately from the members.
+        are_members = all(name in runner.units for name in stopping)
+        candidates = list(runner.units) if are_members else stopping
         names = deadlocked(graph, candidates)
         if names:
             self._kill_leftovers(runner.members)

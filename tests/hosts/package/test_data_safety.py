@@ -223,6 +223,23 @@ def test_a_move_stops_the_other_users_of_the_disk(disk, three_hosts):
 
 
 @pytest.mark.long
+def test_a_shutdown_stops_a_user_of_the_disk_that_is_ordered_before_the_agent(disk, host):
+    """systemd stops such a unit, for example systemd-growfs@, only after the agent has exited."""
+    order = "DefaultDependencies=no\nConflicts=shutdown.target\nBefore=sysinit.target\n"
+    host.write(f"{UNITS}/early.service", f"[Unit]\nRequiresMountsFor=/srv/data\n{order}{SLEEPS}")
+    connect(host, disk)
+    host.sh("systemctl start raftd@node1")
+    units(host, ADD_DB)
+    host.sh("systemctl start early")
+    host.run("systemctl", "poweroff", check=False)
+    wait_until(host.is_off, "the host is off", PATIENCE_S)
+    journal = host.whole_journal()
+    events = ("Stopped early.service", f"Unmounted {MOUNT}", "Stopped raftd-elect@db")
+    places = [journal.rindex(event) for event in events]
+    assert places == sorted(places)
+
+
+@pytest.mark.long
 def test_the_stop_of_a_bind_mount_from_the_root_file_system_kills_nothing_else(three_hosts):
     first, second, _ = three_hosts.values()
     for host in (first, second):

@@ -19,7 +19,6 @@ from raftd.ha.local.shared_disks import SharedDisks
 from raftd.ha.systemd.mounts import Mounts, find_mounts, foreign_disks
 from raftd.ha.systemd.unit_set import BIND_MOUNTS, discover
 from raftd.workloads.set_records import CONTAINERS, Claimant, SetRecord
-from tests.raftd.ha.agent.elections_host import FakeProbe
 from tests.raftd.ha.agent.steps import FENCED
 from tests.raftd.ha.unit_graph import APP, BOOT, graph
 from tests.support.paths import REPOSITORY
@@ -71,27 +70,14 @@ def test_a_disk_that_two_sets_need_keeps_the_set_on_its_host_despite_a_fence():
     assert (record.data_node, record.claim.in_use) == ("node1", (MOUNT,))
 
 
-def test_only_the_running_units_that_require_a_disk_are_stopped_before_its_users_are_killed():
+def test_only_the_running_units_that_require_a_disk_are_stopped_with_it():
     wants = ("cache.service pulls srv.mount", "cache.service is active")
     stopped = ("idle.service pulls srv.mount", "idle.service requires srv.mount")
     units = graph(*NEEDS_MOUNT, *HAS_USER, *wants, *stopped)
-    calls = []
-
-    def clear(*arguments):
-        calls.append(arguments)
-        return FakeProbe(0)
-
     runner = SimpleNamespace(
-        mounts=Mounts(disks=[MOUNT]),
-        units={MOUNT: units[MOUNT]},
-        known_graph=lambda _: units,
-        source_of=lambda _: "/dev/sdb",
-        systemctl=SimpleNamespace(run=lambda _, *words: calls.append(words)),
+        mounts=Mounts(disks=[MOUNT]), units={MOUNT: units[MOUNT]}, known_graph=lambda _: units
     )
-    SharedDisks(runner, SimpleNamespace(now=lambda: 0, clear_disk=clear)).stop_users(None)
-    assert calls[0][:2] == ("stop", "--")
-    assert set(calls[0][2:]) == {DUMP}
-    assert calls[1:] == [("/dev/sdb", "/srv", ["/srv"])]
+    assert SharedDisks(runner, None).running_users(None) == [DUMP]
 
 
 def test_the_processes_are_not_listed_while_the_host_has_the_mount(monkeypatch):
