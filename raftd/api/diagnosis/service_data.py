@@ -43,7 +43,9 @@ def _pinned_data(facts: ServiceFacts) -> list[str]:
 
 
 def _unrecorded_data(facts: ServiceFacts) -> Iterator[Finding]:
-    """Report local data that the holder has seen, but that does not prevent a failover yet."""
+    """Report the local data of a holder whose agent is from raftd 0.7, and writes no record."""
+    if facts.holder_report.machine:
+        return
     directories = facts.holder_report.local_data
     is_accepted = Risk.LOCAL_DATA in facts.record.needs.accepted
     if directories and facts.service.standbys and not is_accepted:

@@ -123,6 +123,11 @@ class Inspection:
         )
 
     @property
+    def sees_data(self) -> bool:
+        """Whether the holder has found local data, even if too few rounds have confirmed it."""
+        return bool(self._values(Kind.LOCAL_DATA))
+
+    @property
     def confirmed_data(self) -> tuple[str, ...]:
         """The directories with local data that ROUNDS consecutive rounds have shown."""
         return self._values(Kind.LOCAL_DATA) if len(self._recent) == ROUNDS else ()

@@ -38,6 +38,10 @@ class OwnSetup:
         return hazards_of(runner.mounts, self._blockers.foreign_disks, runner.external.problems)
 
     @property
+    def sees_data(self) -> bool:
+        return self._inspection.sees_data
+
+    @property
     def starts_fenced(self) -> bool:
         """Whether the set starts only when the fence is armed."""
         return self._settings.margins.fences

@@ -19,7 +19,7 @@ from raftd.ha.agent.queue import Queue, is_queued
 from raftd.ha.agent.tenure import Tenure
 from raftd.ha.local.host import Host
 from raftd.workloads import disk_users, keys, services, set_records, vetoes
-from raftd.workloads.set_records import Claimant, SetRecord
+from raftd.workloads.set_records import Claimant, Risk, SetRecord
 
 POLL_S = 5.0
 """How often the records are read. A start does not rely on that: see `confirm`."""
@@ -90,6 +90,12 @@ class RecordedSet:
     def must_stay(self) -> bool:
         """Whether only this host has the set's data."""
         return bool(self.record.data_node) and self.record.claim.is_of(self._claimant)
+
+    @property
+    def has_unrecorded_data(self) -> bool:
+        """Whether the running set seems to have local data that does not keep it here yet."""
+        is_accepted = Risk.LOCAL_DATA in self.record.needs.accepted
+        return self._own.sees_data and not (is_accepted or self.must_stay)
 
     @property
     def has_unreleased_claim(self) -> bool:

@@ -89,6 +89,11 @@ class Switchover:
         `is_by_check` means that a failing health check causes the move. Raises Interrupt if that
         is the check of a service, so that the stop counts as a failure of this host."""
         agent = self._agent
+        # Just after a start or a reload, the next inspections decide whether the set may move.
+        if agent.is_running and agent.recorded.has_unrecorded_data:
+            self._host.debug("keeping the set for now: it may have local data", "decision")
+            return False
+
         # A drained host gives up its set even if the set is flapping.
         if is_by_check and self._queue.node not in self._queue.drained():
             self._health.stop_if_hung()

@@ -53,6 +53,15 @@ async def test_local_data_blocks_only_the_reboot_of_its_host(autojump_clock, tmp
         assert not (await of_the_unit(app.n2))["service-local-data"].blocks_reboot
 
 
+async def test_unrecorded_data_is_reported_only_for_a_holder_of_0_7(autojump_clock, tmp_path):
+    async with service(tmp_path, Needs(), Status.WAITS) as app:
+        await app.holder.report(RUNNING, machine="1", local_data=DATA.local_data)
+        assert await of_the_unit(app.n1) == {}
+        await app.holder.report(RUNNING, local_data=DATA.local_data)
+        finding = (await of_the_unit(app.n1))["service-local-data"]
+        assert "another host would start without it" in finding.cause
+
+
 async def test_a_blocked_reboot_is_reported_until_the_next_boot(autojump_clock, tmp_path):
     async with service(tmp_path, DATA, VETO) as app:
         await app.put(f"{keys.BLOCKED_REBOOTS}n1", "first")

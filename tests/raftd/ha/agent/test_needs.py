@@ -117,6 +117,20 @@ def test_data_that_only_two_inspections_show_is_not_recorded(disk_world):
     assert world.record().needs.local_data == ()
 
 
+@pytest.mark.parametrize("is_confirmed", [True, False])
+def test_a_drain_waits_until_data_that_was_seen_once_is_confirmed(disk_world, is_confirmed):
+    world = disk_world(everywhere=LOCAL)
+    assert not world.record().needs.local_data
+    world.drain("node1")
+    world.run(2)
+    assert (world.running(), starts(world)) == (["node1"], 1)
+    if not is_confirmed:
+        world.storage = None
+        world["node1"].local_data = []
+    world.run(10)
+    assert (world.running() == ["node1"]) == is_confirmed
+
+
 def test_local_data_stays_recorded_after_a_reload_and_a_stop(world):
     machine = world["node1"]
     machine.local_data = []
