@@ -11,7 +11,7 @@ from pathlib import Path
 
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.programs import JOB_S, ProgramFailed, run
-from raftd.ha.cluster import survey
+from raftd.ha.cluster import records, survey
 from raftd.ha.cluster.session import Session
 from raftd.ha.local.files import Files
 from raftd.ha.local.settings import are_addresses
@@ -25,14 +25,15 @@ from raftd.ha.systemd.unit_set import Graph, lock_names, mount_users
 from raftd.workloads import agents
 from raftd.workloads.disks import SYNCING
 from raftd.workloads.services import Candidate
+from raftd.workloads.set_records import Risk
 from raftd.workloads.status import Status
 
 TIMEOUT_S = 20.0
 """How long a command waits for an agent to act."""
 _FIRST_PROBE_S = 3.0
 """A new agent publishes `Status.UNFIT` until its first probe has passed."""
-_FIRST_REPORT_S = 8.0
-"""Long enough for a new holder's first two searches for local data."""
+_RECORD_S = 15.0
+"""Long enough for a new holder's three inspections, and for the write of the set's record."""
 
 
 def systemctl(*words: str) -> None:
@@ -179,17 +180,20 @@ def holders_data(
         for _ in polls(1.0 if plan.starts_agent else 0.1):
             if data := safety.inspect():
                 if plan.starts_agent:
-                    _wait_for_reported_data(session, plan.unit, holder)
+                    _wait_for_recorded_data(session, plan.unit, holder)
                 return data
     return list(report(session, plan.unit, holder).local_data)
 
 
-def _wait_for_reported_data(session: Session, name: str, holder: Candidate) -> None:
-    """Wait a limited time until a new holder's agent has reported its local data. The command on
-    the next host can refuse because of that data only if it finds the report."""
-    for _ in polls(_FIRST_REPORT_S):
-        if report(session, name, holder).local_data:
-            return
+def _wait_for_recorded_data(session: Session, name: str, holder: Candidate) -> None:
+    """Wait a limited time until the record protects a new holder's local data. If that risk is
+    accepted, wait only for the holder's report, which the command on the next host prints."""
+    with suppress(Failure):
+        for _ in polls(_RECORD_S):
+            needs = records.read(session, name, stale=True).needs
+            is_accepted = Risk.LOCAL_DATA in needs.accepted
+            if needs.local_data or (is_accepted and report(session, name, holder).local_data):
+                return
 
 
 def report(session: Session, name: str, host: Candidate) -> agents.Report:

@@ -38,7 +38,7 @@ def add_shop(first, second):
     for host in (first, second):
         install_local_database(host, "shop")
         units(host, "add shop --accept no-failover")
-        host.until("raftctl units record shop | grep 'Local data /var/lib/shop'")
+        assert "Local data /var/lib/shop" in host.sh("raftctl units record shop")
     assert "its data in /var/lib/shop is on node1" in veto(second, "shop")
 
 
