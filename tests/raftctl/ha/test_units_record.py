@@ -157,7 +157,8 @@ def test_data_on_is_refused_while_another_host_runs_the_set(refusal, cluster, st
 def test_data_on_is_refused_while_the_claims_host_is_starting_the_set(refusal, cluster):
     cluster.enqueue(2, Status.WAITS)
     cluster.set_claim(DataClaim("node2", "machine2", "cluster", lease=2))
-    assert refusal("--data-on", "node1")[0] == 6
+    code, message = refusal("--data-on", "node1")
+    assert (code, "is active on node2" in message) == (6, True)
 
 
 @pytest.mark.parametrize("cause", ["restore", "old agent"])
