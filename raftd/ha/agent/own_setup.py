@@ -8,6 +8,7 @@ from raftd.ha.local.runner import Runner
 from raftd.ha.local.settings import Settings
 from raftd.ha.local.setup import hazards_of, setup_of
 from raftd.ha.local.uuids import Uuids
+from raftd.ha.systemd.mounts import Mounts
 from raftd.ha.systemd.unit_set import disks_in
 from raftd.workloads.set_records import Setup
 
@@ -52,19 +53,17 @@ class OwnSetup:
 
     def for_claim(self, *, is_fenced: bool) -> Setup:
         """Return the setup of a set that is about to start, or to complete its start."""
-        return self._setup(inactive_mounts=(), is_fenced=is_fenced)
+        return self._setup(self._runner.mounts, is_fenced=is_fenced)
 
     def while_running(self, *, is_fenced: bool) -> Setup:
         """Return the setup of the running set. A mount counts only while it is mounted."""
-        inactive = [name for name, unit in self._runner.units.items() if not unit.is_active]
-        return self._setup(inactive_mounts=tuple(inactive), is_fenced=is_fenced)
-
-    def _setup(self, inactive_mounts: tuple[str, ...], *, is_fenced: bool) -> Setup:
+        inactive = {name for name, unit in self._runner.units.items() if not unit.is_active}
         mounts = self._runner.mounts
-        mounts = mounts._replace(
-            required=[mount for mount in mounts.required if mount not in inactive_mounts],
-            moving=[mount for mount in mounts.moving if mount not in inactive_mounts],
-        )
+        required = [mount for mount in mounts.required if mount not in inactive]
+        moving = [mount for mount in mounts.moving if mount not in inactive]
+        return self._setup(mounts._replace(required=required, moving=moving), is_fenced=is_fenced)
+
+    def _setup(self, mounts: Mounts, *, is_fenced: bool) -> Setup:
         return setup_of(
             self._runner.members,
             mounts,
