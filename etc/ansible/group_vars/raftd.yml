@@ -24,7 +24,7 @@ raftd_removed_services: []
 raftd_jobs:
   - name: report
     options:
-      - --every=20h
+      - --every=1d
 
 # To remove a job, delete it above and list it here, as in [report].
 raftd_removed_jobs: []

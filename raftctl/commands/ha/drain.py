@@ -63,6 +63,9 @@ def drain(session: CommandSession, name: str | None, force: bool, strict: bool) 
     service works there, and all standbys fail its preflight command or lack its local data or one
     of its addresses or mounts.
 
+    --strict also waits for the jobs of `raftctl once` that are running on the node's host. If a job
+    is overdue, or outlasts a --timeout that you specify, the exit status is 6.
+
     If the node is running but the leader cannot reach it, the command closes the leases of its
     services, which makes the node's host stop them. It refuses, with exit status 6, if one of these
     services has a shared disk or an unprotected container, but no fencing.
@@ -99,7 +102,8 @@ def run_drain(
         warnings.warn_about_lost_units(unit, who, holder.node)
     reasons: list[str] = []
     if strict:
-        reasons, units, _ = drain_strict.wait(session, who, dict(units))
+        session.printer.flush()
+        reasons, units, *_ = drain_strict.wait(session, who, dict(units))
         drain_strict.warn_about_return(session, who)
     if session.json:
         rows = [

@@ -16,16 +16,20 @@ from raftd.ha.cluster import findings, survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.session import Session, fetch_status
 from raftd.ha.cluster.survey import Survey
+from raftd.ha.reboot import turns, work
 from raftd.ha.reboot.steps import why_unsafe_to_stop
 from raftd.workloads import agents, disks, services
 from raftd.workloads.condition import DOWN_MS, Service
 from raftd.workloads.finding_codes import Effect
+from raftd.workloads.jobs import is_overdue
 from raftd.workloads.keys import AGENTS, DISKS, SERVICES, report_of
 from raftd.workloads.services import Candidate, Move
 from raftd.workloads.status import Status
 
 if TYPE_CHECKING:
     from raftd.ha.cluster import responses
+
+_JOB_POLL_S = 1.0
 
 
 class Verdict(NamedTuple):
@@ -35,6 +39,8 @@ class Verdict(NamedTuple):
     """The services that the drain has moved or that are among the reasons, with their holders."""
     is_moving: bool
     """A service that is among the reasons is still starting or moving."""
+    jobs: list[str]
+    """The jobs that are among the reasons, unless they are overdue and may never finish."""
 
 
 def refuse_outages(session: CommandSession, route: Route) -> None:
@@ -54,16 +60,22 @@ def refuse_outages(session: CommandSession, route: Route) -> None:
 def wait(session: Session, node: str, had: Collection[str]) -> Verdict:
     """Wait until the node can be stopped, or until the timeout has passed without progress.
 
-    `had` lists the services that the node held when the drain began. Raises Failure."""
+    Without --timeout, a running job counts as progress until it is overdue. `had` lists the
+    services that the node held when the drain began. Raises Failure."""
     end = time.monotonic() + session.seconds
     limit = end + DOWN_MS / 1000  # hosts can take turns at a failing start indefinitely
+    announced: set[str] = set()
     while (verdict := _examine(session, node, had)).reasons:
         now = time.monotonic()
         if verdict.is_moving:
             end = min(now + session.seconds, limit)
-        if now >= end:
+        waits_for_jobs = session.timeout is None and len(verdict.jobs) == len(verdict.reasons)
+        if now >= end and not waits_for_jobs:
             break
-        time.sleep(survey.POLL_S)
+        for job in sorted(set(verdict.jobs) - announced):
+            print(clean(f"raftctl: waiting for the job {job} on {node}"), file=sys.stderr)
+        announced.update(verdict.jobs)
+        time.sleep(survey.POLL_S if now < end else _JOB_POLL_S)
     return verdict
 
 
@@ -96,7 +108,14 @@ def _examine(session: Session, node: str, had: Collection[str]) -> Verdict:
             holders.append((unit, queue[0]))
     if why := why_unsafe_to_stop(status, node):
         reasons.append(why)
-    return Verdict([*reasons, *_stale_disks(session, status, node)], holders, is_moving)
+    reasons += _stale_disks(session, status, node)
+    now_ms = turns.agreed_ms(status, int(time.time() * 1000))
+    jobs = []
+    for job, run in work.running_jobs(session, node, now_ms):
+        reasons.append(f"the job {job} is running on {node}")
+        if not is_overdue(run, now_ms):
+            jobs.append(job)
+    return Verdict(reasons, holders, is_moving, jobs)
 
 
 def _stale_disks(session: Session, status: responses.Status, node: str) -> Iterator[str]:

@@ -18,7 +18,7 @@ from raftctl.parsing.options import Command, pass_session
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.jobs import claims, drop_in
+from raftd.ha.jobs import drop_in, history
 from raftd.ha.jobs.losses import Losses
 from raftd.workloads import clocks
 from raftd.workloads.jobs import SUCCESS, Run, is_overdue, is_running
@@ -50,34 +50,45 @@ _DEFAULT_COUNT = 20
     is_flag=True,
     help="Permit one extra run of NAME on this host, and show how to start it.",
 )
+@click.option(
+    "--force",
+    is_flag=True,
+    help="With --rerun, give up on a run that still counts as running. The two runs may overlap.",
+)
 @pass_session
-def jobs(session: CommandSession, name: str | None, count: int | None, rerun: bool) -> None:
+def jobs(
+    session: CommandSession, name: str | None, count: int | None, rerun: bool, force: bool
+) -> None:
     """Show the status and run history of cluster-wide jobs.
 
     Lists the last run of each job of `raftctl once`, or the recent runs of the job NAME. DUE is the
-    time from which the next regular run may start.
+    end of the current period.
 
-    A job is overdue if it has not run for twice its period, or for the time that `raftctl once
-    --overdue` sets. In that case, check its timer and `systemctl --failed` on all hosts. A run is
-    lost if its host rebooted before the run finished, or has not responded for 15 seconds.
+    A job is overdue if a scheduled run is half a period late, if it has not run for twice its
+    period, or after the time that `raftctl once --overdue` sets. In that case, check its timer and
+    `systemctl --failed` on all hosts. A run is lost if it ended without a result, or if its host
+    has not responded for 15 seconds.
 
-    To test a job or to repeat a run, use --rerun as root on any one host, and start the job on that
-    host within 10 minutes. This extra run does not delay the next regular run. The permit ends when
-    any host starts a run. --rerun exits with status 6 while the job is running.
+    To test or repeat a service with an active timer, run `systemctl start`. For any other job, use
+    --rerun as root on any one host, and start the job on that host within 10 minutes. Such an extra
+    run does not delay the next regular run. The permit ends when any host starts a run. Without
+    --force, --rerun exits with status 6 while the job is running.
 
     To remove the record of a retired job, run `raftctl kv delete raftd/jobs/NAME`.
     """
     if rerun:
-        _rerun(session, name, count)
+        _rerun(session, name, count, force=force)
         return
+    if force:
+        raise click.UsageError("Use --force only with --rerun.")
     runs: list[tuple[str, Run]] = []
     if name is None:
-        for each in claims.names(session):
-            last = claims.last_run(session, each)
+        for each in history.names(session):
+            last = history.last_run(session, each)
             runs += [] if last is None else [(each, last)]
     else:
         name = _job_name(session, name)
-        runs = [(name, run) for run in claims.last_runs(session, name, count or _DEFAULT_COUNT)]
+        runs = [(name, run) for run in history.last_runs(session, name, count or _DEFAULT_COUNT)]
         if not runs:
             message = f'no run of "{name}" is recorded: run `raftctl jobs` to list all jobs'
             raise Failure(message, ExitCode.NOT_FOUND)
@@ -96,29 +107,29 @@ def jobs(session: CommandSession, name: str | None, count: int | None, rerun: bo
         printer.lines(["no job has run"])
 
 
-def _rerun(session: CommandSession, name: str | None, count: int | None) -> None:
+def _rerun(session: CommandSession, name: str | None, count: int | None, *, force: bool) -> None:
     if name is None:
         raise click.UsageError("Specify the job, as in `raftctl jobs NAME --rerun`.")
     if count is not None:
         raise click.UsageError("Use either --rerun or --lines.")
     check_name(name)
     name = _job_name(session, name)
-    last = claims.last_run(session, name)
+    last = history.last_run(session, name)
     losses = Losses(session)
     if last is not None:
         last = last._replace(lost=losses.why(last))
-    jobs_rerun.rerun(session, name, last, _now_ms(losses))
+    jobs_rerun.rerun(session, name, last, _now_ms(losses), force=force)
 
 
 def _job_name(session: CommandSession, name: str) -> str:
     """Return the job that `name` refers to, which is the name of a job or of its service."""
-    if drop_in.units_of(name) or claims.last_runs(session, name, 1):
+    if drop_in.units_of(name) or history.last_runs(session, name, 1):
         return name
     stem = name.removesuffix(".service")
     installed = drop_in.job_of(f"{stem}.service")
     if installed is not None:
         return installed
-    if stem != name and claims.last_runs(session, stem, 1):
+    if stem != name and history.last_runs(session, stem, 1):
         return stem
     return name
 
@@ -136,10 +147,10 @@ def _with_losses(runs: list[tuple[str, Run]], losses: Losses) -> Iterator[tuple[
     """
     newer: dict[str, Run] = {}
     for job, run in runs:
-        is_superseded = job in newer and run.result is None
+        is_superseded = job in newer and run.is_open
         if job in newer:
             is_repeated = newer[job].retry or newer[job].is_extra
-            lost = "it was repeated" if is_repeated and is_superseded else None
+            lost = "it was repeated" if is_repeated and is_superseded else run.lost
         else:
             lost = losses.why(run)
         newer[job] = run
@@ -170,7 +181,9 @@ def _table(
 def _row(job: str, run: Run, now_ms: int, *, is_last: bool) -> Row:
     age_ms = now_ms - run.started_ms
     duration_ms = None if run.ended_ms is None else run.ended_ms - run.started_ms
-    if is_last and is_overdue(run, now_ms):
+    if is_last and is_overdue(run, now_ms) and run.blocks_schedule:
+        status, duration_ms = Cell("OVERDUE: still running", "bad"), age_ms
+    elif is_last and is_overdue(run, now_ms):
         status = Cell(f"OVERDUE: has not run for {formats.duration(age_ms)}", "bad")
     elif run.result == SUCCESS:
         status = Cell("success")

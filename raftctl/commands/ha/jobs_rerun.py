@@ -15,16 +15,19 @@ from raftd.ha.jobs.permits import Permits
 from raftd.workloads.jobs import Run, is_running
 
 
-def rerun(session: CommandSession, name: str, last: Run | None, now_ms: int) -> None:
+def rerun(
+    session: CommandSession, name: str, last: Run | None, now_ms: int, *, force: bool
+) -> None:
     """Grant the permit, and print how to start the job. `last` must have `lost` filled in."""
+    is_abandoned = False
     if last is not None:
         claims.check_start_time(name, last, now_ms, last.every_ms)
-        if is_running(last, now_ms) or (last.result is None and losses.is_alive(last)):
-            raise Failure(
-                f"{name} has been running on {last.node} since {formats.moment(last.started_ms)}:"
-                f" wait for its result, or check it with `raftctl jobs` on {last.node}",
-                ExitCode.REFUSED,
-            )
+        if is_running(last, now_ms) or (last.is_open and losses.is_alive(last)):
+            if not force:
+                message = f"refused to repeat {name}: {claims.describe_running(name, last)}"
+                raise Failure(message, ExitCode.REFUSED)
+            claims.Job(session, name, last.every_ms).abandon(last)
+            is_abandoned = True
     until_ms = Permits(session, name).grant(last)
     units = drop_in.units_of(name)
     step = _next_step(name, last, units)
@@ -36,6 +39,8 @@ def rerun(session: CommandSession, name: str, last: Run | None, now_ms: int) -> 
         lines.append(f"No run of {name} is recorded yet, so check that the name is correct.")
     elif last is not None and last.is_lost_in_reboot:
         lines.append(f"The last run was lost: {last.lost}. It may have finished before the reboot.")
+    elif last is not None and is_abandoned:
+        lines.append(f"The last run now counts as lost, but may still be running on {last.node}.")
     elif last is not None and last.lost:
         lines.append(f"The last run was lost, so first check that it has stopped on {last.node}.")
     lines.append(f"To start it on this host, {step}.")

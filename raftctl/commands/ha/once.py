@@ -6,7 +6,7 @@ import os
 import re
 import secrets
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import click
 
@@ -20,7 +20,8 @@ from raftctl.parsing.options import WrapperCommand, pass_session
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.jobs.claims import Job
+from raftd.ha.jobs import own_service
+from raftd.ha.jobs.claims import Job, Skip, describe_running
 from raftd.ha.systemd.unit import full_name
 from raftd.workloads.jobs import SUCCESS, Run
 
@@ -29,13 +30,16 @@ _NOTES = """Without COMMAND, the exit status reports whether this host must run 
 Status 0 records the job as run. Without a quorum, the command retries for a
 tenth of the period, but for at most 30 seconds (see --timeout).
 
-A run counts from the moment it starts, regardless of its result. If the job or
-its host fails, the job runs again in the next period or, with --retry, the next
-time that any host starts it. Two runs can overlap if a run takes longer than
-the period, or if it is retried while its host is partitioned but still running.
-To prevent overlapping runs, make the job acquire a lock.
+The period is measured between the scheduled times of a timer with OnCalendar=,
+and otherwise between starts. A run may be a tenth of the period early. If a run
+fails or is lost, the job runs again in the next period or, with --retry, the
+next time that any host starts it.
 
-To test or repeat a job without skipping its next regular run, first run
+No run starts while another one is running. A run whose host does not respond
+for 15 seconds counts as lost, although it may continue.
+
+If a service has an active timer, `systemctl start` makes an extra run, which
+does not change the schedule. For an extra run of any other job, first run
 `raftctl jobs NAME --rerun`."""
 
 
@@ -49,10 +53,10 @@ class _Once(WrapperCommand):
     cls=_Once,
     notes=_NOTES,
     examples="""
-    raftctl once --install backup.service --every 20h
-    raftctl once --install weekdays.service --every 20h --overdue 4d
+    raftctl once --install backup.service --every 1d
+    raftctl once --install weekdays.service --every 1d --overdue 4d
     raftctl once --uninstall backup.service
-    raftctl once report --every 6d -- /usr/local/bin/report --weekly
+    raftctl once report --every 7d -- /usr/local/bin/report --weekly
     """,
 )
 @click.argument("name", required=False, shell_complete=complete_jobs)
@@ -62,7 +66,7 @@ class _Once(WrapperCommand):
     type=ttl.seconds,
     metavar="TIME",
     shell_complete=ttl.complete,
-    help="The period, such as 20h. Choose slightly less than the timer's interval.",
+    help="The period, which is the interval of the schedule, such as 1d for a daily job.",
 )
 @click.option(
     "--retry",
@@ -77,7 +81,7 @@ class _Once(WrapperCommand):
     type=ttl.seconds,
     metavar="TIME",
     shell_complete=ttl.complete,
-    help="Report the job as overdue if it has not run for TIME (default: twice the period).",
+    help="Report the job as overdue if it has not run for TIME (default: at most two periods).",
 )
 @click.option(
     "--install",
@@ -147,14 +151,14 @@ def once(
             _end(job, name, f"{os.environ['INVOCATION_ID']}.", _result())
             return ExitCode.OK
         run = f"{os.environ.get('INVOCATION_ID', '')}.{secrets.token_hex(8)}"
-        last = job.claim(run, retries=retries, waits=bool(command))
-    if last is None and command:
+        skip = job.claim(run, retries=retries, waits=bool(command))
+    if skip is None and command:
         return _run(job, name, run, command)
-    if last is None:
+    if skip is None:
         if session.printer.terminal:  # not in scripts and crontabs
             session.printer.lines([f"{name} is due and is now recorded as run: run it now"])
         return ExitCode.OK
-    return _skip(name, last, has_command=bool(command))
+    return _skip(name, skip, has_command=bool(command))
 
 
 def _settings(name: str, every: int | None, retries: int, overdue: int | None) -> Settings:
@@ -175,11 +179,15 @@ def check_name(name: str) -> None:
         raise click.UsageError("Specify a NAME of letters, digits and any of _ : . @ -")
 
 
-def _skip(name: str, last: Run, *, has_command: bool) -> int:
+def _skip(name: str, skip: Skip, *, has_command: bool) -> int:
+    if skip.is_blocked:
+        message = f"this run of {name} is skipped: {describe_running(name, skip.last)}"
+    else:
+        message = _not_due(name, skip.last)
     if not has_command:
-        raise Failure(_not_due(name, last), ExitCode.NOT_DUE)
-    if last.has_failed:
-        once_install.warn(_not_due(name, last))
+        raise Failure(message, ExitCode.NOT_DUE)
+    if skip.is_blocked or skip.last.has_failed:
+        once_install.warn(message)
     return ExitCode.OK
 
 
@@ -228,12 +236,16 @@ def _end(job: Job, name: str, run: str, result: str) -> None:
     except Failure as failure:
         once_install.warn(f"cannot record the result of the job: {failure}")
         return
-    if ended is not None and ended.is_extra and result != SUCCESS:
-        once_install.warn(
-            f"the extra run of {name} failed. Before the next manual attempt, run"
-            f" `raftctl jobs {name} --rerun`. Otherwise, that attempt can count as the regular run,"
-            " and all hosts then skip the next scheduled run"
-        )
+    if ended is None or not ended.is_extra or result == SUCCESS:
+        return
+    with suppress(Failure):
+        if own_service.has_active_timer():
+            return  # A manual start needs no permit.
+    once_install.warn(
+        f"the extra run of {name} failed. Before the next manual attempt, run"
+        f" `raftctl jobs {name} --rerun`. Otherwise, that attempt can count as the regular run,"
+        " and all hosts then skip the next scheduled run"
+    )
 
 
 def _result() -> str:

@@ -14,8 +14,9 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
 from raftd.ha.cluster import discovery
-from raftd.ha.jobs import own_service
-from raftd.ha.jobs.claims import Job, last_run
+from raftd.ha.jobs import drop_in, own_service
+from raftd.ha.jobs.claims import Job
+from raftd.ha.jobs.history import last_run
 from raftd.workloads.keys import JOBS
 
 
@@ -30,7 +31,7 @@ class Settings(NamedTuple):
 
 def install(session: CommandSession, unit: str, job: Settings, *, dry_run: bool) -> None:
     """Make `unit` start only if the job is due, and print the result."""
-    from raftd.ha.jobs import drop_in  # noqa: PLC0415 - rarely needed
+    from raftctl.commands.ha import once_needs  # noqa: PLC0415 - rarely needed
 
     discovery.find(session.node, session.socket)  # if this fails, the service would fail, too
     socket = session.socket and Path(session.socket).absolute()
@@ -40,7 +41,13 @@ def install(session: CommandSession, unit: str, job: Settings, *, dry_run: bool)
     command = ["/usr/bin/raftctl", *words, "once", job.name, "--every", period]
     command += ["--retry", str(job.retries)] if job.retries else []
     command += ["--overdue", ttl.text(job.overdue_s)] if job.overdue_s else []
-    path, changed, _ = drop_in.install(unit, command, dry_run=dry_run)
+    path, changed, _ = drop_in.install(unit, command, dry_run=True)
+    if need := once_needs.why_only_on_holder(unit):
+        if changed:
+            raise Failure(f"refused: {need}", ExitCode.REFUSED)
+        warn(f"warning: {need}")
+    if changed and not dry_run:
+        drop_in.install(unit, command, dry_run=False)
     if session.json:
         result = {"file": str(path), "job": job.name, "changed": changed, "dry_run": dry_run}
         session.printer.json(result)
@@ -48,22 +55,18 @@ def install(session: CommandSession, unit: str, job: Settings, *, dry_run: bool)
         session.printer.lines([f"{path}  would be written"])
     else:
         state = "written" if changed else "unchanged"
-        rule = f"This host starts {unit} only if no host did so in the last {period}"
-        rule += ", or to repeat a failed run." if job.retries else "."
+        rule = f"The timers of all hosts together run {unit} once every {period}"
+        rule += ", and repeat a failed run." if job.retries else "."
         permit = shlex.join(["raftctl", *words, "jobs", job.name, "--rerun"])
+        test = f"{permit} && systemctl start {shlex.quote(unit)}"
         session.printer.lines([f"{path}  {state}", rule, "Do the same on the other hosts."])
         session.printer.lines(
-            [
-                "To test the job without skipping its next regular run, run on one host:",
-                f"  {permit} && systemctl start {shlex.quote(unit)}",
-            ]
+            ["To test the job without skipping its next regular run, run on one host:", f"  {test}"]
         )
 
 
 def uninstall(session: CommandSession, unit: str, *, may_be_missing: bool, dry_run: bool) -> None:
     """Remove the drop-in of `unit`, let its job's record expire, and print the result."""
-    from raftd.ha.jobs import drop_in  # noqa: PLC0415 - rarely needed
-
     path, changed, name = drop_in.uninstall(unit, dry_run=dry_run)
     missing = f"{path} does not exist: this host starts {unit} without consulting the cluster"
     if not changed and not may_be_missing:

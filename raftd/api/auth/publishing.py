@@ -3,6 +3,7 @@
     raftd/drained/NODE   exists while the node is drained, so that units leave its host
     raftd/boots/NODE     the host's boot id, if there are jobs or agents, which may be of an
                          earlier boot
+    raftd/jobs/NAME      that a run on this host is lost: see lost_runs.py
     raftd/etcd/members/NODE   the URLs of its etcd port, if it has one: see endpoints.py
 
 A drain needs no quorum. Its key is written once a quorum is available. The leader deletes the key
@@ -14,6 +15,7 @@ from __future__ import annotations
 
 import trio
 
+from raftd.api.auth import lost_runs
 from raftd.api.base.access import DAEMON
 from raftd.api.kv.endpoints import MEMBERS
 from raftd.api.kv.store import Store
@@ -39,6 +41,7 @@ async def publish_node(
     state = node.core.state
     is_routine = False  # A periodic check may use a stale read.
     swept = None  # the configuration for which this node has deleted the drains of former members
+    boot_id = (boot or b"").decode()
     while True:
         drained = node.core.disk.standing.drained
         try:
@@ -46,6 +49,7 @@ async def publish_node(
             await set_key(store, MEMBERS + name, urls, stale=True)
             if boot and (await _has_keys(store, keys.JOBS) or await _has_keys(store, keys.AGENTS)):
                 await set_key(store, BOOTS + name, boot, stale=False)
+            await lost_runs.mark(store, node.name, boot_id, timeout=TIMEOUT)
             members = state.configuration
             if state.leader == node.name and members != swept:
                 await _delete_former_drains(store, members)

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
-from contextlib import suppress
-from pathlib import Path
 from shlex import quote
 
+from raftd import job_host
 from raftd.api.diagnosis.reading import Workloads
 from raftd.findings import Finding, finding
 from raftd.node.admin.reports import ClusterStatus
@@ -34,6 +32,10 @@ def _delete_command(job: str) -> str:
     return f"raftctl kv delete {quote(JOBS + job)}"
 
 
+def _journal_command(run: Run) -> str:
+    return f"journalctl --since @{run.started_ms // 1000}"
+
+
 def _job(job: str, run: Run, now_ms: int) -> Iterator[Finding]:
     age = duration(abs(now_ms - run.started_ms))
     which = f"the run that started on {run.node} {age} ago"
@@ -49,16 +51,23 @@ def _job(job: str, run: Run, now_ms: int) -> Iterator[Finding]:
         )
         yield finding("job-lost", job, cause, f"raftctl jobs {quote(job)} --rerun")
     elif run.result not in {None, SUCCESS}:
-        command = f"journalctl --since @{run.started_ms // 1000}"
         cause = (
-            f"{which} failed: {run.result}. To repeat the run without skipping the next scheduled"
-            f" one, run `raftctl jobs {quote(job)} --rerun` before each manual attempt"
+            f"{which} failed: {run.result}. To repeat the run, follow the instructions of"
+            f" `raftctl jobs {quote(job)} --rerun`"
         )
-        yield finding("job-failed", job, cause, command, run.node)
-    if jobs.is_overdue(run, now_ms):
+        yield finding("job-failed", job, cause, _journal_command(run), run.node)
+    if jobs.is_overdue(run, now_ms) and run.blocks_schedule:
+        cause = (
+            f"{which} has not finished, so no other run can start. If it hangs, stop it on"
+            f" {run.node}"
+        )
+        yield finding("job-overdue", job, cause, _journal_command(run), run.node)
+    elif jobs.is_overdue(run, now_ms):
         cause = f"the job has not run for {age}; its period is {duration(run.every_ms)}"
         if run.overdue_ms is not None:
             cause += f", and it is overdue after {duration(run.overdue_ms)}"
+        elif run.next_ms is not None and run.started_ms < run.next_ms <= now_ms:
+            cause += f", and a run was scheduled {duration(now_ms - run.next_ms)} ago"
         yield finding("job-overdue", job, cause, "systemctl list-timers --all")
     elif jobs.is_in_the_future(run, now_ms, run.every_ms):
         cause = f"the job cannot run: a wrong clock puts its last start {age} in the future"
@@ -76,18 +85,6 @@ def _sighting(run: Run, workloads: Workloads, status: ClusterStatus) -> Sighting
     boot = workloads.boots.get(run.node)
     if boot and boot.modified > run.revision:
         sighting = sighting._replace(boot=boot.value.decode(errors="replace"))
-    if run.node == status.node and _has_ended(run.process):
+    if run.node == status.node and job_host.is_alive(run) is False:
         sighting = sighting._replace(is_alive=False)
     return sighting
-
-
-def _has_ended(process: str) -> bool:
-    """Return whether the process has exited. One in another PID namespace counts as running."""
-    space, _, pid = process.partition(":")
-    with suppress(OSError, ValueError, OverflowError):
-        if int(space) == Path("/proc/self/ns/pid").stat().st_ino:
-            try:
-                os.kill(int(pid), 0)
-            except ProcessLookupError:
-                return True
-    return False

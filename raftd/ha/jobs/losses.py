@@ -1,18 +1,16 @@
 """Determines whether a job run without a recorded result is lost or still running.
 
-A run records its host's boot ID and the raftctl process that waits for its command. Other hosts
-cannot inspect those. They see only whether the run's node responds, and which boot ID that node has
-written to raftd/boots/NODE.
+A run records its host's boot ID and its service or raftctl process. Other hosts cannot inspect
+those. They see only whether the run's node responds, which boot ID that node has written to
+raftd/boots/NODE, and whether it has marked the run as lost (raftd.api.auth.lost_runs).
 """
 
 from __future__ import annotations
 
-import os
-from contextlib import suppress
 from functools import cached_property
-from pathlib import Path
 from typing import TYPE_CHECKING
 
+from raftd import job_host
 from raftd.boot_id import compact_boot_id
 from raftd.client.protocol import NODE
 from raftd.ha.cluster import encoding, keys
@@ -26,25 +24,11 @@ if TYPE_CHECKING:
 _STATUS_TIMEOUT_MS = 1000
 
 
-def this_process() -> str:
-    """Return this process as "PID namespace:PID", because containers may share a boot ID."""
-    with suppress(OSError):
-        return f"{Path('/proc/self/ns/pid').stat().st_ino}:{os.getpid()}"
-    return ""
-
-
 def is_alive(run: Run) -> bool | None:
-    """Return whether the run's raftctl process is alive, or None if none is visible from here."""
-    space, _, pid = run.process.partition(":")
-    if not (run.boot and run.boot == compact_boot_id() and this_process().startswith(f"{space}:")):
+    """Return whether the run is active on this host, or None if it is not visible from here."""
+    if not run.boot or run.boot != compact_boot_id():
         return None
-    try:
-        os.kill(int(pid), 0)
-    except (ProcessLookupError, ValueError, OverflowError):
-        return False
-    except PermissionError:
-        pass
-    return True
+    return job_host.is_alive(run)
 
 
 class Losses:
@@ -61,7 +45,7 @@ class Losses:
 
     def why(self, run: Run) -> str | None:
         """Return why the run is lost, or None if it has finished or may still be running."""
-        return None if run.result is not None else why_lost(run, self._sighting(run))
+        return why_lost(run, self._sighting(run)) if run.is_open else run.lost
 
     def _sighting(self, run: Run) -> Sighting:
         if (alive := is_alive(run)) is not None:

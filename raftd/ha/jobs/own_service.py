@@ -7,66 +7,116 @@ later starts of the service, including manual ones.
 from __future__ import annotations
 
 import os
+import re
+import time
 from contextlib import suppress
+from typing import NamedTuple
 
+from raftd import job_host
 from raftd.ha.base.plain_files import text_of
 from raftd.ha.base.programs import ProgramFailed, run
-from raftd.ha.jobs import timers
+from raftd.ha.jobs import drop_in, timers
+from raftd.ha.jobs.timers import Firing, Timer
+from raftd.ha.systemd.unit import unit_names
+
+_PROPERTIES = (
+    *("SubState", "MainPID", "ControlPID", "InactiveExitTimestampMonotonic", "NRestarts"),
+    *("TriggeredBy", "RemainAfterExit", "ExecStopPost"),
+)
 
 
-def is_started_by_timer() -> bool:
-    """Return whether a timer is waiting for this start to finish. Raises ProgramFailed."""
-    return any(_is_running(timer) for timer in _timers(_name()))
+class Cause(NamedTuple):
+    """Why this process runs. The defaults describe a start outside of systemd, as by cron."""
+
+    has_timer: bool = False
+    """Whether the service has an active timer, and this process decides about its start."""
+    is_by_timer: bool = False
+    """Whether a timer is waiting for this start to finish."""
+    is_restart: bool = False
+    """Whether Restart= has caused this start."""
+    firing: Firing | None = None
+    """The scheduled time that has caused this start, directly or through Restart=."""
+    recording_service: str = ""
+    """The name of the service, if it records its result when it stops."""
+
+    @property
+    def is_manual(self) -> bool:
+        return self.has_timer and not (self.is_by_timer or self.is_restart)
 
 
-def catch_up_schedule(every_ms: int) -> timers.Schedule | None:
-    """Return the schedule that this start catches up on, or None for any other start.
+def cause(every_ms: int) -> Cause:
+    """Return why this process runs. Raises ProgramFailed.
 
-    If systemd cannot be asked, the start counts as a regular one, so that no regular run is lost.
-    """
-    with suppress(ProgramFailed):
-        expressions: list[str] = []
-        for timer in _causes():
-            schedule = timers.catch_up_schedule(timer, every_ms)
-            if schedule is None:
-                return None
-            expressions += schedule.expressions
-        if expressions:
-            return timers.Schedule(tuple(expressions))
-    return None
-
-
-def is_restarted() -> bool:
-    """Return whether Restart= has caused this start. Raises ProgramFailed."""
-    return _show("NRestarts", _name()) not in {"", "0"}
+    Only a service with raftd's drop-in is certain to reach systemd. In any other service, a failed
+    query counts as a start outside of systemd."""
+    service = _name()
+    if service is None:
+        return Cause()
+    try:
+        return _cause(service, every_ms)
+    except ProgramFailed:
+        if drop_in.job_of(service) is not None:
+            raise
+        return Cause()
 
 
 def pending_timers(service: str) -> list[str]:
     """Return the timers that will start the service, now or after a boot. Raises ProgramFailed."""
     pending = []
-    for timer in _timers(service):
-        is_active = _show("SubState", timer) in {"waiting", "running"}
-        if is_active or _show("UnitFileState", timer) == "enabled":
-            pending.append(timer)
+    for name, timer in _timers(_show(service)).items():
+        if timer.state in {"waiting", "running"} or timer.is_enabled:
+            pending.append(name)
     return pending
 
 
-def _causes() -> list[str]:
-    """Return the timers that may have caused this start, directly or through Restart=."""
-    candidates = _timers(_name())
-    running = [timer for timer in candidates if _is_running(timer)]
-    if candidates and not running and is_restarted():
-        return candidates
-    return running
+def has_active_timer() -> bool:
+    """Return whether this process runs in a service with an active timer. Raises ProgramFailed."""
+    service = _name()
+    if service is None:
+        return False
+    return any(timer.is_active for timer in _timers(_show(service)).values())
 
 
-def _timers(service: str | None) -> list[str]:
-    triggers = _show("TriggeredBy", service).split()
-    return [unit for unit in triggers if unit.endswith(".timer")]
+def _cause(service: str, every_ms: int) -> Cause:
+    properties = _show(service)
+    active = [timer for timer in _timers(properties).values() if timer.is_active]
+    start = Cause(
+        has_timer=bool(active) and _decides_start(properties, every_ms),
+        is_by_timer=any(timer.state == "running" for timer in active),
+        is_restart=properties.get("NRestarts", "0") != "0",
+        recording_service=service if _records_result(service, properties) else "",
+    )
+    if not start.has_timer or start.is_manual:
+        return start
+    timer = max(active, key=lambda timer: timer.fired_ms)
+    with suppress(ProgramFailed):  # The period is then measured between starts.
+        return start._replace(firing=timer.firing(every_ms))
+    return start
 
 
-def _is_running(timer: str) -> bool:
-    return _show("SubState", timer) == "running"
+def _decides_start(properties: dict[str, str], every_ms: int) -> bool:
+    """Return whether this process is a command of the service, or an early step of its script.
+
+    The timer says nothing about other processes, such as the jobs that anacron.service runs."""
+    pids = {properties.get("MainPID"), properties.get("ControlPID")}
+    if properties.get("SubState") == "condition" or str(os.getpid()) in pids:
+        return True
+    began_ms = int(properties.get("InactiveExitTimestampMonotonic") or 0) / 1000
+    age_ms = time.monotonic() * 1000 - began_ms
+    return str(os.getppid()) in pids and age_ms * 10 <= every_ms
+
+
+def _records_result(service: str, properties: dict[str, str]) -> bool:
+    """Return whether the service runs `raftctl once --ended` as soon as its work has ended."""
+    if properties.get("RemainAfterExit") == "yes":
+        return False
+    is_visible = job_host.is_invoked(service, os.environ["INVOCATION_ID"])
+    return is_visible and " --ended" in properties.get("ExecStopPost", "")
+
+
+def _timers(properties: dict[str, str]) -> dict[str, Timer]:
+    triggers = unit_names(properties.get("TriggeredBy", ""))
+    return {name: timers.query(name) for name in triggers if name.endswith(".timer")}
 
 
 def _name() -> str | None:
@@ -74,8 +124,14 @@ def _name() -> str | None:
     if not os.environ.get("INVOCATION_ID"):
         return None
     groups = text_of("/proc/self/cgroup").replace("\n", "/").split("/")
-    return next((group for group in reversed(groups) if group.endswith(".service")), None)
+    group = next((group for group in reversed(groups) if group.endswith(".service")), None)
+    return group and group.removeprefix("_")  # systemd escapes some names with an underscore.
 
 
-def _show(name: str, unit: str | None) -> str:
-    return "" if unit is None else run("systemctl", "show", "-P", name, "--", unit).strip()
+def _show(service: str) -> dict[str, str]:
+    """Return the service's properties. The lines of a property such as ExecStopPost are joined."""
+    output = run("systemctl", "show", f"--property={','.join(_PROPERTIES)}", "--", service)
+    properties: dict[str, str] = {}
+    for name, value in re.findall(r"^(\w+)=(.*)$", output, re.MULTILINE):
+        properties[name] = properties.get(name, "") + value
+    return properties

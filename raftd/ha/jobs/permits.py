@@ -5,8 +5,8 @@ can read them in any sandbox in which it can reach the node.
 
 SOCKET.rerun-NAME   The permit: its expiry in Unix milliseconds, a space, and the ID of the job's
                     last run. Any claim changes that ID, so it also ends a permit that remains.
-SOCKET.extra-NAME   The invocation ID of the service that has used the permit. It exists until the
-                    job next starts for another reason than Restart=.
+SOCKET.extra-NAME   The invocation ID of the service that was started manually or with the permit.
+                    It exists until the job next starts for another reason than Restart=.
 """
 
 from __future__ import annotations
@@ -14,17 +14,15 @@ from __future__ import annotations
 import os
 import time
 from contextlib import suppress
-from functools import cached_property
 from pathlib import Path
 from typing import NamedTuple
 
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.plain_files import remove, replace_file
-from raftd.ha.base.programs import ProgramFailed
 from raftd.ha.cluster import discovery
 from raftd.ha.cluster.session import Session
-from raftd.ha.jobs import own_service
+from raftd.ha.jobs.own_service import Cause
 from raftd.workloads.jobs import Run
 
 VALID_MS = 600_000
@@ -34,19 +32,22 @@ _MAX_BYTES = 4096
 class Start(NamedTuple):
     """What this host knows about one start of a job."""
 
+    cause: Cause
     permit: str | None = None
     """The ID of the run after which an extra run is permitted, or "" before the first run."""
-    is_restart: bool = False
-    """Whether systemd is restarting the service after an extra run."""
+    restarts_extra: bool = False
+    """Whether systemd is restarting the service after a start that was manual or had a permit."""
 
     def is_extra(self, last: Run | None) -> bool:
-        """Return whether this start has a permit, and no host has claimed a run since."""
-        return self.permit == _id_of(last)
+        """Return whether this start is manual, or has a permit that no later claim has ended."""
+        return self.cause.is_manual or self.permit == _id_of(last)
 
-    def repeats(self, last: Run) -> bool:
-        """Return whether this start only repeats the extra run `last`, so it begins no period."""
-        lost_the_race = self.permit is not None and last.result is None
-        return last.is_extra and (self.is_restart or lost_the_race)
+    def is_regular(self, last: Run | None) -> bool:
+        """Return whether this start may begin a period."""
+        if self.restarts_extra or self.is_extra(last):
+            return False
+        has_lost_the_race = last is not None and last.is_extra and last.result is None
+        return self.permit is None or not has_lost_the_race
 
 
 class Permits:
@@ -69,43 +70,25 @@ class Permits:
             raise Failure(f"cannot write the permit {path}: {error.strerror}") from None
         return until_ms
 
-    @cached_property
-    def start(self) -> Start:
-        """What is known about the start that runs this process. Raises Failure."""
+    def start(self, cause: Cause) -> Start:
+        """Return what is known about the start that runs this process. Raises Failure."""
         socket = self._socket()
-        is_restart = self._is_restart(socket)
-        permit = self._permit(socket)
-        if permit is not None:
-            # If systemd cannot be asked, the start uses the permit, as a start by cron does.
-            with suppress(ProgramFailed):
-                if own_service.is_started_by_timer():
-                    permit = None
-        return Start(permit, is_restart)
+        marker = self._path(socket, "extra")
+        invocation = os.environ.get("INVOCATION_ID", "")
+        permit = None if cause.is_by_timer else self._permit(socket)
+        is_own_restart = cause.is_restart and not cause.is_by_timer
+        restarts_extra = is_own_restart and bool(_read(marker, socket))
+        with suppress(OSError):  # A sandbox can make the directory read-only.
+            if invocation and (cause.is_manual or permit is not None):
+                replace_file(marker, invocation.encode(), 0o644, sync=False)
+            elif not restarts_extra:
+                remove(marker)
+        return Start(cause, permit, restarts_extra)
 
     def use(self) -> None:
-        """Remove the permit that this start has found, and remember which service has used it."""
-        if self.start.permit is None:
-            return
-        with suppress(OSError, Failure):  # A sandbox can make the directory read-only.
-            socket = self._socket()
-            remove(self._path(socket, "rerun"))
-            if invocation := os.environ.get("INVOCATION_ID"):
-                replace_file(self._path(socket, "extra"), invocation.encode(), 0o644, sync=False)
-
-    def _is_restart(self, socket: str) -> bool:
-        marker = self._path(socket, "extra")
-        invocation = _read(marker, socket)
-        if not invocation:
-            return False
-        is_restart = False
-        try:
-            if invocation != os.environ.get("INVOCATION_ID"):
-                is_restart = own_service.is_restarted()
-        finally:
-            if not is_restart:  # also after an error, which then fails only one start
-                with suppress(OSError):
-                    remove(marker)
-        return is_restart
+        """Remove the permit."""
+        with suppress(OSError, Failure):
+            remove(self._path(self._socket(), "rerun"))
 
     def _permit(self, socket: str) -> str | None:
         until, _, last_id = _read(self._path(socket, "rerun"), socket).partition(" ")

@@ -11,8 +11,9 @@ from pathlib import Path
 
 from raftd.ha.cluster import survey
 from raftd.ha.cluster.session import Session
-from raftd.ha.jobs import claims, losses
+from raftd.ha.jobs import history, losses
 from raftd.ha.reboot.this_host import RebootHost
+from raftd.workloads.jobs import Run, is_running
 from raftd.workloads.status import Status
 
 _ONCE = re.compile(r"^ExecCondition=.*raftctl\b.* once ", re.MULTILINE)
@@ -54,14 +55,38 @@ def _services(shown: str) -> Iterator[str]:
             yield unit["Id"]
 
 
+def running_jobs(session: Session, node: str, now_ms: int) -> Iterator[tuple[str, Run]]:
+    """Yield the jobs that run on the node's host according to their records, with their runs.
+
+    A job that has started this process is omitted. Raises Failure."""
+    known = losses.Losses(session)
+    for name, run in _open_runs(session):
+        awaits_result = bool(run.process or run.service)
+        if run.node == node and awaits_result and not known.why(run) and is_running(run, now_ms):
+            yield name, run
+
+
 def _commands(session: Session) -> Iterator[str]:
-    for name in claims.names(session):
+    return (name for name, run in _open_runs(session) if run.process and losses.is_alive(run))
+
+
+def _open_runs(session: Session) -> Iterator[tuple[str, Run]]:
+    """Yield the last run of each job if it has no result, unless it has started this process."""
+    for name in history.names(session):
         try:
-            run = claims.last_run(session, name)
-        except claims.NotAJob:
+            run = history.last_run(session, name)
+        except history.NotAJob:
             continue
-        if run and losses.is_alive(run) and run.process.partition(":")[2] not in _ancestors():
-            yield name
+        if run is not None and run.result is None and not _is_own(run):
+            yield name, run
+
+
+def _is_own(run: Run) -> bool:
+    if not losses.is_alive(run):
+        return False
+    if run.service:
+        return run.invocation == os.environ.get("INVOCATION_ID")
+    return run.process.partition(":")[2] in _ancestors()
 
 
 def _ancestors() -> Iterator[str]:

@@ -25,6 +25,7 @@ _NAMES = (
     *("TriggeredBy", "ConditionResult", "ConditionTimestamp", "Before", "MainPID", "ControlPID"),
     *("ActiveEnterTimestampMonotonic", "DropInPaths", *_PULLS, *_PULLED_BY, *_STOPS_WITH, *_STOPS),
     *("After", "DefaultDependencies", "What", "Options", "InactiveExitTimestampMonotonic"),
+    *("NRestarts", "SubState"),
 )
 
 
@@ -89,6 +90,11 @@ class Unit(NamedTuple):
     """A mount's options. While the mount is active, these are the kernel's."""
     began_s: float = 0.0
     """When the unit's last start began, on the monotonic clock."""
+    is_generated: bool = False
+    """A generator has created the unit, for example for an init script."""
+    restarts: int = 0
+    """How often Restart= has restarted the service since it was last started otherwise."""
+    awaits_restart: bool = False
 
     @property
     def is_active(self) -> bool:
@@ -204,12 +210,7 @@ def _unit(block: str) -> Unit:
         values[name] = value
 
     def names(*properties: str) -> tuple[str, ...]:
-        words = []
-        for name in properties:
-            words += values[name].split()
-        # systemctl quotes a name with a backslash. No name has a space or a quotation mark.
-        unquoted = {word.strip('"').replace("\\\\", "\\") for word in words}
-        return tuple(sorted(unquoted))
+        return unit_names(" ".join(values[name] for name in properties))
 
     # A unit with a job may be in the middle of a restart, so it must not look stopped.
     has_job = bool(values["Job"])
@@ -251,7 +252,17 @@ def _unit(block: str) -> Unit:
         file_system=values["Type"] if values["What"] else "",
         options=tuple(values["Options"].split(",")),
         began_s=_seconds(values["InactiveExitTimestampMonotonic"]),
+        is_generated=values["UnitFileState"] == "generated",
+        restarts=int(values["NRestarts"] or 0),
+        awaits_restart="auto-restart" in values["SubState"],
     )
+
+
+def unit_names(text: str) -> tuple[str, ...]:
+    """Parse a list of units that `systemctl show` has printed."""
+    # systemctl quotes a name with a backslash. No name has a space or a quotation mark.
+    unquoted = {word.strip('"').replace("\\\\", "\\") for word in text.split()}
+    return tuple(sorted(unquoted))
 
 
 def _seconds(microseconds: str) -> float:

@@ -1,12 +1,13 @@
 """In a month of failures and extra runs, each scheduled run of a job happens exactly once.
 
-Two hosts run this version's raftctl, and one runs the claim code of 0.6.0. They share a fake store
+Two hosts run this version's raftctl, and one runs the claim code of 0.7.0. They share a fake store
 and a virtual clock.
 """
 
 import importlib.util
 import json
 import random
+from types import SimpleNamespace
 
 import pytest
 
@@ -21,20 +22,27 @@ __all__ = ["clock", "fake_node", "raftctl", "store", "surroundings"]
 
 MINUTE_MS = 60_000
 OLD_HOST, NEW_HOSTS = "old", ("a", "b")
-OLD_FILES = ("raftd/workloads/jobs.py", "raftd/ha/jobs/losses.py", "raftd/ha/jobs/claims.py")
+OLD_FILES = (
+    "raftd/workloads/jobs.py",
+    *(f"raftd/ha/jobs/{name}.py" for name in ("losses", "permits", "claims")),
+)
 
 
 @pytest.fixture(scope="module")
 def old_claims(tmp_path_factory):
-    """The module `claims` of 0.6.0, which uses that release's rules and parser."""
+    """The module `claims` of 0.7.0, which uses that release's rules and parser."""
     directory = tmp_path_factory.mktemp("release")
-    history.extract(history.V0_6_0, directory, *OLD_FILES)
+    history.extract(history.V0_7_0, directory, *OLD_FILES)
     modules = []
     for number, file in enumerate(OLD_FILES):
         spec = importlib.util.spec_from_file_location(f"released{number}", directory / file)
         modules.append(importlib.util.module_from_spec(spec))
         spec.loader.exec_module(modules[-1])
-    jobs, losses, claims = modules
+    jobs, losses, old_permits, claims = modules
+    old_permits.Permits.start = old_permits.Start()
+    claims.Permits = old_permits.Permits
+    claims.own_service = SimpleNamespace(catch_up_schedule=lambda _: None)
+    losses.why_lost = jobs.why_lost
     claims.jobs = jobs
     claims.losses = losses
     return claims
@@ -48,7 +56,7 @@ class Hosts:
         self._patch = monkeypatch
         self._old_claims = old_claims
         self._retries = retries
-        self._service = Service(monkeypatch)
+        self._service = Service(monkeypatch, has_timer=False)
         self._host = None
         monkeypatch.setattr(permits.Permits, "_path", self._path)
 

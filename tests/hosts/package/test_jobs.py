@@ -30,6 +30,8 @@ def install(machine: Machine, timeout_s: int = 30) -> None:
 
 
 def result(machine: Machine) -> str:
+    """Start the service while it has no active timer, and return its result."""
+    machine.run("systemctl", "stop", "backup.timer")
     machine.run("systemctl", "start", "backup", check=False)
     return machine.show("backup", "Result")
 
@@ -153,3 +155,43 @@ def test_a_catch_up_start_leaves_the_regular_run_to_the_schedule(host: Machine) 
     assert (
         "backup.timer still starts" in host.run("raftctl", "once", "--uninstall", "backup").stderr
     )
+
+
+def test_manual_starts_conditions_and_lost_runs_with_real_systemd(host: Machine) -> None:
+    def runs() -> int:
+        return int(host.sh("cat /run/runs | wc -l"))
+
+    host.run("systemctl", "start", "raftd@node1")
+    host.until("raftctl kv put a b")
+    units = "/etc/systemd/system"
+    work = "echo >>/run/runs; while test -e /run/slow; do sleep 0.1; done"
+    host.write(f"{units}/backup.service", f"[Service]\nType=oneshot\nExecStart=sh -c '{work}'\n")
+    host.write(f"{units}/a\\x2db.timer", "[Timer]\nOnCalendar=2199-01-01\nUnit=backup.service\n")
+    host.sh("touch /run/runs; systemctl daemon-reload; systemctl start 'a\\x2db.timer'")
+    host.sh("raftctl once --install backup --every 1d")
+
+    # The condition's drop-in is added later, and sorts after raftd's.
+    host.write(f"{units}/backup.service.d/zz.conf", "[Service]\nExecCondition=test -e /run/fit\n")
+    host.sh("systemctl daemon-reload; systemctl start backup")
+    assert host.sh("raftctl jobs") == "no job has run"
+    assert "unchanged" in host.sh("raftctl once --install backup --every 1d")
+    host.sh("touch /run/fit; systemctl start backup; systemctl start backup")
+    assert (runs(), host.sh("raftctl jobs").split()[-1]) == (2, "now")
+
+    # The node finds that a run has ended while its result could not be recorded.
+    host.sh("raftctl --timeout 1 once --install backup --every 1d")
+    host.sh("touch /run/slow; systemctl start --no-block backup")
+    host.until("test $(wc -l </run/runs) = 3")
+    host.sh("systemctl restart raftd@node1")
+    host.until("raftctl kv put a b")
+    assert "lost" not in host.sh("raftctl kv get raftd/jobs/backup")
+    host.sh("systemctl stop raftd@node1; rm /run/slow")
+    host.until("systemctl show -P ActiveState backup | grep -x inactive")
+    host.sh("systemctl start raftd@node1")
+    host.until("raftctl kv get raftd/jobs/backup | grep 'its service has stopped'")
+
+    # The node also sees the end of a process, although its sandbox hides /proc.
+    host.sh("systemd-run --unit cron raftctl once report --every 1d -- sleep 600")
+    host.until("raftctl jobs report | grep running")
+    host.sh("systemctl kill --signal KILL cron")
+    host.until("raftctl kv get raftd/jobs/report | grep 'process has exited'")

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from raftctl.commands.ha import jobs
+from raftd.ha.base.programs import run
 from raftd.ha.cluster.encoding import from_wire
 from raftd.ha.jobs import claims, drop_in, own_service, permits, timers
 from tests.raftctl.clock import Clock
@@ -78,36 +79,41 @@ class Store:
 
 
 class Service:
-    """What systemd reports about the service in which `raftctl once` runs."""
+    """What systemd reports about the service in which `raftctl once` runs, and about its timer."""
 
-    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, *, has_timer: bool = True) -> None:
         self._monkeypatch = monkeypatch
         self._starts = 0
-        self._properties: dict[str, str] = {}
+        self.properties = {
+            "SubState": "condition",
+            "TriggeredBy": 'backup.path "back\\\\x2dup.timer"',
+        }
+        self.timer = {"SubState": "waiting" if has_timer else "dead"}
         monkeypatch.setattr(own_service, "text_of", lambda _: "0::/system.slice/backup.service\n")
-        monkeypatch.setattr(own_service, "run", self._show)
-        monkeypatch.setattr(timers, "run", lambda *_, **__: "Persistent=no\n")
+        monkeypatch.setattr(own_service, "run", self._run)
+        monkeypatch.setattr(timers, "run", self._run)
 
     def begin(self, *, by_timer: bool = False, restarts: int = 0) -> str:
         """Begin a new invocation, and return its ID."""
         self._starts += 1
         invocation = f"start{self._starts}"
         self._monkeypatch.setenv("INVOCATION_ID", invocation)
-        self._properties = {
-            "NRestarts -- backup.service": str(restarts),
-            "TriggeredBy -- backup.service": "backup.path backup.timer",
-            "SubState -- backup.timer": "running" if by_timer else "waiting",
-        }
+        self.properties["NRestarts"] = str(restarts)
+        if by_timer or self.timer["SubState"] != "dead":
+            self.timer["SubState"] = "running" if by_timer else "waiting"
         return invocation
 
-    def _show(self, *words: str) -> str:
-        return self._properties[" ".join(words[3:])] + "\n"
+    def _run(self, *words: str, **options: Any) -> str:
+        if words[0] != "systemctl":
+            return run(*words, **options)
+        shown = {"backup.service": self.properties, "back\\x2dup.timer": self.timer}[words[-1]]
+        return "".join(f"{name}={value}\n" for name, value in shown.items())
 
 
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Clock:
     clock = Clock()
-    for module in (claims, permits, jobs):
+    for module in (claims, permits, jobs, timers):
         monkeypatch.setattr(module, "time", clock)
     monkeypatch.setattr(drop_in, "_PATH", f"{tmp_path}/{{}}.d/once.conf")
     monkeypatch.delenv("INVOCATION_ID", raising=False)

@@ -8,7 +8,9 @@ import pytest
 
 from raftctl.commands.ha import drain_strict
 from raftd.ha.cluster import findings
+from raftd.ha.jobs import history
 from raftd.workloads import services
+from raftd.workloads.jobs import Run
 from raftd.workloads.services import Move
 from raftd.workloads.status import Status
 from tests.raftctl.ha.units_cluster import Cluster, poll_in_virtual_time
@@ -23,6 +25,7 @@ LEFT, ARRIVED, UNRELATED = Move("", "node1"), Move("node2", "node1"), Move("node
 def cluster(fake_node, monkeypatch):
     """app.service can leave node1. db.service is down, but has nothing to do with node1."""
     clock = SimpleNamespace(monotonic=itertools.count(step=30).__next__, sleep=lambda _: None)
+    clock.time = lambda: canned.NOW_MS / 1000
     monkeypatch.setattr(drain_strict, "time", clock)
     poll_in_virtual_time(monkeypatch)
     return Cluster(fake_node)
@@ -163,3 +166,34 @@ def test_the_status_qualifies_safe_to_stop_if_a_failover_may_fail(raftctl, fake_
     text = raftctl("status").text
     assert "Safe to stop  any one node\n" in text
     assert ("shop may not fail over" in text) == (code != "standby-broken")
+
+
+@pytest.fixture
+def runs(cluster, monkeypatch):
+    """The last run of the job "backup", followed by the runs that the next polls find."""
+    runs = [Run("a", "node2", 3_600_000, canned.NOW_MS, 7, service="1:a", is_tracked=True)]
+    cluster.units = {}
+    monkeypatch.setattr(history, "names", lambda _: ["backup"])
+    monkeypatch.setattr(history, "last_run", lambda *_: runs.pop(0) if runs[1:] else runs[0])
+    return runs
+
+
+def test_a_strict_drain_waits_for_a_job_on_the_node(raftctl, runs):
+    runs[:] = [*runs * 50, runs[0]._replace(result="success")]
+    result = raftctl(*STRICT, "node2")
+    assert (result.code, len(runs)) == (0, 1)
+    assert result.err == "raftctl: waiting for the job backup on node2\n"
+
+
+def test_the_wait_for_a_job_ends_with_a_timeout_or_when_the_job_is_overdue(raftctl, runs):
+    assert reasons(raftctl, "node2", "--timeout", "60") == "the job backup is running on node2"
+    runs[0] = runs[0]._replace(started_ms=0)
+    assert reasons(raftctl, "node2") == "the job backup is running on node2"
+
+
+@pytest.mark.parametrize(
+    "fields", [{"node": "node3"}, {"lost": "it is"}, {"service": "", "is_tracked": False}]
+)
+def test_a_strict_drain_does_not_wait_for_other_runs(raftctl, runs, fields):
+    runs[0] = runs[0]._replace(**fields)
+    assert reasons(raftctl, "node2") == ""

@@ -120,8 +120,7 @@ def test_a_timer_makes_the_regular_run_despite_a_permit(raftctl, starts, monkeyp
     service = Service(monkeypatch)
     service.begin(by_timer=True)
     assert starts()
-    service.begin()
-    assert not starts()
+    assert "extra" not in shown(raftctl)
 
 
 def test_a_permit_survives_a_start_without_a_quorum(raftctl, fake_node, store, starts):
@@ -151,7 +150,7 @@ def test_an_extra_run_neither_uses_nor_renews_retries(raftctl, starts):
 @pytest.fixture
 def service_starts(starts, monkeypatch):
     """Like `starts`, but in a service for which systemd reports NRestarts=`restarts`."""
-    service = Service(monkeypatch)
+    service = Service(monkeypatch, has_timer=False)
 
     def start(*options, restarts, status):
         service.begin(restarts=restarts)
@@ -182,22 +181,26 @@ def test_a_restart_of_a_later_regular_start_is_regular(raftctl, fake_node, store
     assert service_starts(restarts=1, status=0)
 
 
-def test_a_start_fails_once_if_systemd_cannot_be_asked(raftctl, service_starts, monkeypatch):
+@pytest.mark.parametrize("has_drop_in", [False, True])
+def test_only_a_service_with_a_drop_in_fails_if_systemd_cannot_be_asked(
+    raftctl, store, monkeypatch, tmp_path, has_drop_in
+):
     def fail(*_):
         raise ProgramFailed("systemctl failed")
 
-    raftctl(*RERUN)
-    service_starts(restarts=0, status=1)
-    monkeypatch.setenv("INVOCATION_ID", "next")
+    if has_drop_in:
+        (tmp_path / "backup.service.d").mkdir()
+        (tmp_path / "backup.service.d/once.conf").write_text("raftctl once backup --every 20h")
+    Service(monkeypatch).begin()
     monkeypatch.setattr(own_service, "run", fail)
-    assert [raftctl(*NIGHTLY).code for _ in range(2)] == [ExitCode.CANNOT_TELL, 0]
+    assert raftctl(*NIGHTLY).code == (ExitCode.CANNOT_TELL if has_drop_in else 0)
 
 
 def test_no_permit_is_granted_during_a_run(raftctl, store, permit_file):
     store.put(json.dumps(OTHER_RUN))
     done = raftctl(*RERUN)
     assert (done.code, permit_file.exists()) == (ExitCode.REFUSED, False)
-    assert "backup has been running on node2" in done.err
+    assert "the last run began on node2" in done.err
 
 
 def test_a_lost_run_can_be_repeated(raftctl, store, starts):

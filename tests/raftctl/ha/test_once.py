@@ -39,10 +39,19 @@ def test_a_job_is_due_again_when_its_period_is_over_by_the_leaders_clock(
 ) -> None:
     raftctl(*CLAIM)
     store.ahead_ms = -5000
-    store.clock.ms += HOUR_MS + 4999
+    store.clock.ms += HOUR_MS * 9 // 10 + 4999
     assert raftctl(*CLAIM).code == ExitCode.NOT_DUE
     store.clock.ms += 1
     assert raftctl(*CLAIM).code == 0
+
+
+def test_early_runs_do_not_add_up(raftctl: Raftctl, store: Store) -> None:
+    minutes = []
+    for minute in range(0, 300, 3):
+        store.clock.ms = canned.NOW_MS + minute * 60_000
+        if raftctl(*CLAIM).code == 0:
+            minutes.append(minute)
+    assert minutes == [0, 54, 114, 174, 234, 294]
 
 
 def test_the_period_counts_from_the_start_of_a_run_and_not_from_its_end(
@@ -158,7 +167,7 @@ def test_a_leader_with_a_wrong_clock_neither_stops_nor_repeats_a_job(
     store.ahead_ms = error_ms
     assert raftctl(*CLAIM).code == 0
     fake_node.answers["GetStatus"] = store.status
-    store.clock.ms += HOUR_MS - 1
+    store.clock.ms += HOUR_MS * 9 // 10 - 1
     for words in ((), ("--ended",)):
         raftctl(*CLAIM, *words)
         for store.ahead_ms in (0, error_ms):

@@ -4,9 +4,12 @@ import json
 
 import pytest
 
+from raftctl.commands.ha import once_needs
+from raftd.ha.base import programs
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.programs import ProgramFailed
 from raftd.ha.jobs import drop_in, own_service
+from raftd.ha.local import files
 from tests.raftctl.ha.job_store import CLAIM, clock, store
 
 __all__ = ["clock", "store"]
@@ -43,6 +46,7 @@ def systemd(store, monkeypatch, tmp_path):
     systemd = Systemd(tmp_path / "backup.service.d" / "once.conf")
     monkeypatch.setattr(drop_in, "run", systemd.run)
     monkeypatch.setattr(own_service, "run", systemd.run)
+    monkeypatch.setattr(files, "TOP", str(tmp_path))
     return systemd
 
 
@@ -108,3 +112,49 @@ def test_an_option_for_drop_ins_claims_no_run(raftctl, store, option):
     done = raftctl(*CLAIM, option)
     assert (done.code, store.events) == (ExitCode.CANNOT_TELL, [])
     assert f"Use {option} only with" in done.err
+
+
+@pytest.fixture
+def beside_a_set(systemd, monkeypatch, tmp_path):
+    """The settings of the job's service, on a host where shop.service and its mount are elected."""
+    saved = tmp_path / "etc/raftd/elected"
+    saved.mkdir(parents=True)
+    (saved / "shop.service.hold").touch()
+    (saved / "shop.service.set").write_text("shop.service elected 1 \nsrv-shop.mount mount 1 \n")
+    settings = ["ActiveState=inactive"]
+    for module in (programs, once_needs):
+        monkeypatch.setattr(module, "run", lambda *_, **__: "\n".join(settings))
+    return settings
+
+
+@pytest.mark.parametrize(
+    ("lines", "is_refused"),
+    [
+        (["Requires=shop.service"], True),
+        (["After=network.target shop.service"], True),
+        (["Requires=srv-shop.mount"], True),
+        (["ExecStart={ argv[]=tar czf /backup/shop.tgz /srv/shop/db ; }"], True),
+        (["WorkingDirectory=/srv/shop"], True),
+        (["Requires=shop.service", "ExecCondition=+/usr/bin/raftctl once a --every 1d"], True),
+        (["Requires=shop.service", "ExecCondition="], True),
+        (["Requires=shop.service", "PartOf=shop.service"], False),
+        (["Requires=shop.service", "ExecCondition=systemctl is-active shop"], False),
+        (["WorkingDirectory=/srv/shop", "ConditionPathIsMountPoint=/srv/shop"], False),
+        (["ExecStart={ argv[]=cp /srv/shop-old /backup/srv/shop ; }"], False),
+    ],
+)
+def test_a_job_that_needs_an_elected_service_is_refused(
+    raftctl, systemd, beside_a_set, lines, is_refused
+):
+    beside_a_set += lines
+    done = raftctl(*INSTALL)
+    assert done.code == (ExitCode.REFUSED if is_refused else 0)
+    assert ("add PartOf=shop.service" in done.err) == is_refused
+    assert systemd.file.exists() != is_refused
+
+
+def test_an_install_that_changes_nothing_only_warns(raftctl, beside_a_set):
+    raftctl(*INSTALL)
+    beside_a_set.append("Requires=shop.service")
+    done = raftctl(*INSTALL)
+    assert (done.code, "warning: backup.service depends on shop.service" in done.err) == (0, True)

@@ -9,9 +9,9 @@ import os
 import pytest
 
 from raftctl import child
+from raftd import job_host
 from raftd.boot_id import compact_boot_id
 from raftd.ha.base.exit_codes import ExitCode
-from raftd.ha.jobs import losses
 from tests.raftctl.ha.job_store import CLAIM, HOUR_MS, NO_QUORUM, OTHER_RUN, clock, store
 
 __all__ = ["clock", "store"]
@@ -63,7 +63,7 @@ def test_retries_are_limited_and_do_not_delay_the_next_period(raftctl, store, ex
 
 @pytest.mark.parametrize("is_alive", [True, False])
 def test_a_run_on_this_host_is_retried_only_if_its_process_has_exited(raftctl, store, is_alive):
-    namespace = losses.this_process().partition(":")[0]
+    namespace = job_host.identify("").partition(":")[0]
     pid = os.getpid() if is_alive else NO_SUCH_PID
     store.put(json.dumps(OTHER_RUN | {"boot": compact_boot_id(), "process": f"{namespace}:{pid}"}))
     assert raftctl(*CLAIM, "--retry", "1").code == (ExitCode.NOT_DUE if is_alive else 0)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftd.ha.jobs import claims, drop_in, own_service
+from raftd.ha.jobs import claims, drop_in, own_service, timers
 from tests.raftctl.clock import Clock
 from tests.raftctl.ha.job_store import CLAIM, HOUR_MS, NO_QUORUM, OTHER_RUN, Store
 
@@ -85,8 +85,9 @@ def test_a_run_that_is_claimed_concurrently_keeps_its_record(raftctl, fake_node,
 def test_uninstall_warns_if_a_timer_still_starts_the_service(
     raftctl, store, monkeypatch, state, file_state, warns
 ):
-    answers = {"TriggeredBy": "dump.path a.timer", "SubState": state, "UnitFileState": file_state}
-    monkeypatch.setattr(own_service, "run", lambda *words, **_: answers[words[3]])
+    shown = f"TriggeredBy=dump.path a.timer\nSubState={state}\nUnitFileState={file_state}\n"
+    for module in (own_service, timers):
+        monkeypatch.setattr(module, "run", lambda *_, **__: shown)
     done = raftctl(*UNINSTALL)
     assert done.code == 0
     assert ("`systemctl disable --now a.timer`" in done.err) == warns

@@ -9,7 +9,7 @@ import pytest
 from raftd.ha.base import programs
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.programs import ProgramFailed
-from raftd.ha.jobs import claims
+from raftd.ha.jobs import history
 from raftd.ha.reboot import this_host
 from raftd.ha.reboot.this_host import RebootHost
 from tests.raftctl.ha.reboot_cluster import JOB, NEEDED, cluster
@@ -100,14 +100,14 @@ def test_the_turn_is_kept_if_a_requested_reboot_may_have_begun(cluster, raftctl,
     assert cluster.done == ["take", "drain"]
 
 
-@pytest.mark.parametrize("error", [Failure, claims.NotAJob])
+@pytest.mark.parametrize("error", [Failure, history.NotAJob])
 def test_a_failed_read_of_a_job_prevents_a_reboot_but_an_invalid_record_does_not(
     cluster, raftctl, monkeypatch, error
 ):
     def last_run(*_):
         raise error("no record")
 
-    monkeypatch.setattr(claims, "names", lambda _: ["backup"])
-    monkeypatch.setattr(claims, "last_run", last_run)
+    monkeypatch.setattr(history, "names", lambda _: ["backup"])
+    monkeypatch.setattr(history, "last_run", last_run)
     raftctl(*NEEDED)
-    assert ("reboot" in cluster.done) == (error is claims.NotAJob)
+    assert ("reboot" in cluster.done) == (error is history.NotAJob)

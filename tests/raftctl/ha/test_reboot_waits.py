@@ -1,10 +1,13 @@
 """What `raftctl reboot` waits for. tests/hosts/package/test_unfinished.py has the real systemd."""
 
+import os
+
 import pytest
 
+from raftd import job_host
 from raftd.boot_id import compact_boot_id
 from raftd.ha.cluster import survey
-from raftd.ha.jobs import claims, losses
+from raftd.ha.jobs import history
 from raftd.ha.reboot import steps
 from raftd.workloads.jobs import Run
 from raftd.workloads.services import Candidate
@@ -40,9 +43,17 @@ def test_a_job_that_begins_during_the_drain_postpones_the_reboot(cluster, raftct
 
 
 def test_a_reboot_waits_for_a_cron_job_on_this_host(cluster, raftctl, monkeypatch):
-    run = Run("a", "node1", 3_600_000, 0, 7, boot=compact_boot_id(), process=losses.this_process())
-    monkeypatch.setattr(claims, "names", lambda _: ["backup"])
-    monkeypatch.setattr(claims, "last_run", lambda *_: run)
+    run = Run(
+        "a",
+        "node1",
+        3_600_000,
+        0,
+        7,
+        boot=compact_boot_id(),
+        process=job_host.identify(str(os.getpid())),
+    )
+    monkeypatch.setattr(history, "names", lambda _: ["backup"])
+    monkeypatch.setattr(history, "last_run", lambda *_: run)
     assert raftctl(*NEEDED).text == "the job backup is running on this host\n"
     assert cluster.done == []
 

@@ -5,10 +5,11 @@ import subprocess
 
 import pytest
 
+from raftd import job_host
 from raftd.boot_id import compact_boot_id
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.jobs import drop_in, losses
+from raftd.ha.jobs import drop_in
 from tests.raftctl.ha.job_store import CLAIM, HOUR_MS, clock, store
 from tests.raftd.client.answers import item
 from tests.support import canned
@@ -68,7 +69,7 @@ def test_a_run_without_a_result_is_retried_only_if_it_is_lost(
 @pytest.mark.system
 def test_a_run_is_lost_when_its_process_on_this_host_exits(raftctl, store):
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as waits:
-        process = f"{losses.this_process().split(':')[0]}:{waits.pid}"
+        process = job_host.identify(str(waits.pid))
         record = {"run": "a", "every_ms": HOUR_MS, "boot": compact_boot_id(), "process": process}
         store.put(json.dumps(record))
         assert raftctl(*RETRY).code == ExitCode.NOT_DUE

@@ -1,11 +1,16 @@
 """A node keeps its keys in step with its drain flag and its host's boot."""
 
+import os
+import time
+
 import trio
 
-from raftd.api.auth import publishing
+from raftd import job_host
+from raftd.api.auth import lost_runs, publishing
 from raftd.api.auth.publishing import POLL_INTERVAL, publish_node
 from raftd.api.base.access import DAEMON
 from raftd.api.kv.store import Store
+from raftd.workloads import jobs
 from tests.raftd.api.leasing import CALM
 from tests.raftd.node.cluster import running
 
@@ -92,3 +97,59 @@ async def test_a_node_that_is_behind_does_not_follow_a_withdrawn_drain_request(
         cluster.network.heal()
         assert await values(leader, key, 1.5) == []
         assert not host.node.report().drained
+
+
+def tracked_run(**fields):
+    now_ms = time.time_ns() // 1_000_000
+    run = jobs.Run("abc.1", "", 10**15, now_ms, 0, boot="b", is_tracked=True)
+    return jobs.encode(run._replace(**fields))
+
+
+async def test_a_node_marks_only_its_own_runs_that_have_ended_as_lost(
+    autojump_clock, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(job_host, "_INVOCATIONS", tmp_path)
+    (tmp_path / "invocation:active.service").symlink_to("abc")
+    (tmp_path / "invocation:restarted.service").symlink_to("def")
+    alive = job_host.identify(str(os.getpid()))
+    gone = job_host.identify(str(2**22 + 1))
+    runs = {
+        "alive": tracked_run(process=alive),
+        "killed": tracked_run(process=gone),
+        "untracked": tracked_run(process=gone, is_tracked=False),
+        "rebooted": tracked_run(process=alive, boot="a"),
+        "contained": tracked_run(process="1:7"),
+        "contained-for-long": tracked_run(process="1:7", every_ms=1, started_ms=0),
+        "invalid": b"[",
+    }
+    for name in ("active", "restarted", "stopped"):
+        runs[name] = tracked_run(service=job_host.identify(f"{name}.service"))
+    async with running(tmp_path, raft=CALM) as cluster:
+        leader = await cluster.leader()
+        host, _ = await cluster.followers()
+        start(host, b"b")
+        for name, value in runs.items():
+            await Store(host.node).put(f"raftd/jobs/{name}".encode(), value, **AS_DAEMON)
+        await Store(leader.node).put(b"raftd/jobs/elsewhere", runs["killed"], **AS_DAEMON)
+        await trio.sleep(POLL_INTERVAL + 1)
+        items = (await Store(leader.node).range(b"raftd/jobs/", **AS_DAEMON)).items
+        lost = {item.key.decode().split("/")[-1] for item in items if b'"lost"' in item.value}
+        assert lost == {"killed", "rebooted", "contained-for-long", "restarted", "stopped"}
+
+
+async def test_marking_a_run_as_lost_does_not_overwrite_a_concurrent_claim(
+    autojump_clock, tmp_path, monkeypatch
+):
+    async with running(tmp_path, raft=CALM) as cluster:
+        leader = await cluster.leader()
+        store = Store(leader.node)
+        await store.put(b"raftd/jobs/a", tracked_run(boot="earlier"), **AS_DAEMON)
+        txn = store.txn
+
+        async def txn_after_a_claim(*arguments, **options):
+            await store.put(b"raftd/jobs/a", b"the next run", **AS_DAEMON)
+            return await txn(*arguments, **options)
+
+        monkeypatch.setattr(store, "txn", txn_after_a_claim)
+        await lost_runs.mark(store, leader.name, "b", timeout=5)
+        assert await values(leader, b"raftd/jobs/", 0) == [b"the next run"]

@@ -6,7 +6,7 @@ import pytest
 
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import findings, survey
-from raftd.ha.jobs import claims
+from raftd.ha.jobs import history
 from raftd.ha.reboot import comeback, work
 from raftd.workloads.services import Candidate
 from tests.support import canned
@@ -27,5 +27,5 @@ def test_a_disabled_unit_prevents_a_reboot_but_not_a_restart():
 def test_a_reboot_waits_for_a_service_that_may_need_the_host(monkeypatch):
     queue = [Candidate("node2", 2, "has failed", 0), Candidate("node1", 1, "waits", 0)]
     monkeypatch.setattr(survey, "units", lambda _: {"a.service": queue})
-    monkeypatch.setattr(claims, "names", lambda _: [])
+    monkeypatch.setattr(history, "names", lambda _: [])
     assert [any(work.unfinished(None, HOST, f"node{n}")) for n in (1, 2, 3)] == [True, False, False]

@@ -4,6 +4,8 @@ import re
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from raftd.ha.base.margins import Margins
 from raftd.ha.local.files import Files, SavedLease
 from raftd.ha.systemd.storage import HELPER, Storage
@@ -14,6 +16,29 @@ UNITS = ("app.service", "data.mount")
 FSCK = r"systemd-fsck@dev-disk-by\x2dlabel-data.service"
 
 
+def generate(top):
+    generator = top / "raftd-elect-generator"
+    source = (REPOSITORY / "packaging" / generator.name).read_text()
+    generator.write_text(re.sub(r"/(etc|run)/", r"\1/", source))
+    # The temporary directory may be mounted with noexec.
+    arguments = [generator.name, generator, "units", "early"]
+    subprocess.run(arguments, executable="/bin/sh", cwd=top, check=True)
+
+
+@pytest.mark.parametrize("other", ["override", "zz-primary", "~", "~~z", "über"])
+def test_the_claim_of_a_job_follows_its_other_conditions(tmp_path, other):
+    directory = tmp_path / r"etc/systemd/system/a\x2db.service.d"
+    directory.mkdir(parents=True)
+    for name in ("raftd-once.conf", f"{other}.conf"):
+        (directory / name).touch()
+    generate(tmp_path)
+    links = {path.name: str(path.readlink()) for path in tmp_path.glob("early/*/*")}
+    assert links.pop("raftd-once.conf") == "/dev/null"
+    ((name, target),) = links.items()
+    assert name.encode() > f"{other}.conf".encode()
+    assert tmp_path / target == directory / "raftd-once.conf"
+
+
 def test_each_unit_of_a_set_can_start_only_while_the_agent_permits_it(tmp_path):
     for directory in ("run/raftd-elect", "etc/raftd/elected"):
         (tmp_path / directory).mkdir(parents=True)
@@ -21,12 +46,7 @@ def test_each_unit_of_a_set_can_start_only_while_the_agent_permits_it(tmp_path):
     (tmp_path / "etc/raftd/elected/app.service.set").write_text("\n".join(UNITS) + "\n")
     files = Files(UNITS[0], str(tmp_path))
     files.save_storage(Storage([SetUnit(FSCK, HELPER, group="/fsck")]))
-    generator = tmp_path / "raftd-elect-generator"
-    source = (REPOSITORY / "packaging" / generator.name).read_text()
-    generator.write_text(re.sub(r"/(etc|run)/", r"\1/", source))
-    # The temporary directory may be mounted with noexec.
-    arguments = [generator.name, generator, "units"]
-    subprocess.run(arguments, executable="/bin/sh", cwd=tmp_path, check=True)
+    generate(tmp_path)
 
     def can_start(unit):
         drop_ins = "".join(map(Path.read_text, tmp_path.glob(f"units/{unit}.d/*.conf")))
