@@ -31,12 +31,13 @@ def run(
     command: Sequence[str],
     more: Mapping[str, str] = MappingProxyType({}),
     forked: Callable[[int, socket.socket], None] = lambda *_: None,
+    reap: Callable[[], None] = lambda: None,
 ) -> int:
     """Run a command, forward signals to it, and return its exit status.
 
     `more` is added to the command's environment. The command starts only after `forked` has
-    returned, which gets the process ID and the argument for `is_starting`. Raises Failure if the
-    command cannot be run."""
+    returned, which gets the process ID and the argument for `is_starting`. `reap` is called when
+    any child has exited. Raises Failure if the command cannot be run."""
     before = signal.pthread_sigmask(signal.SIG_BLOCK, _PASSED_ON | {signal.SIGCHLD})
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # SIG_IGN would discard the exit status
     try:
@@ -50,7 +51,7 @@ def run(
             forked(pid, channel)
             with suppress(ConnectionError):  # the child has been killed
                 channel.send(b"%d" % os.getpid())
-            status = _wait(pid)
+            status = _wait(pid, reap)
             while signal.sigtimedwait(_PASSED_ON, 0):
                 pass  # discard pending signals: the command has exited
             with suppress(ConnectionError):
@@ -96,7 +97,7 @@ def _execute(
         os._exit(code)
 
 
-def _wait(pid: int) -> int:
+def _wait(pid: int, reap: Callable[[], None]) -> int:
     """Forward signals until the process exits, and return its status as a shell reports it.
 
     The process is left as a zombie, so that its process ID cannot be reused."""
@@ -104,7 +105,10 @@ def _wait(pid: int) -> int:
     while (ended := os.waitid(os.P_PID, pid, options)) is None:
         received = signal.sigwaitinfo(_PASSED_ON | {signal.SIGCHLD})
         # Keyboard signals come from the kernel, which has also delivered them to the command.
-        if received.si_signo != signal.SIGCHLD and received.si_code <= 0:
+        is_from_process = received.si_code <= 0
+        if received.si_signo == signal.SIGCHLD:
+            reap()
+        elif is_from_process:
             with suppress(OSError):
                 os.kill(pid, received.si_signo)
     return ended.si_status if ended.si_code == os.CLD_EXITED else 128 + ended.si_status

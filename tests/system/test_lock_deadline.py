@@ -1,6 +1,7 @@
 """`raftctl lock` stops its command whatever else hangs."""
 
 import os
+import shlex
 import shutil
 import signal
 import subprocess
@@ -100,3 +101,41 @@ def test_a_delayed_command_never_runs_without_the_lock(node, fault, words):
         break_lock(node)
         message = f"raftctl: sh was {words}: the lock was lost: test\n"
         assert result(run) == (ExitCode.LOCK_LOST, "", message)
+
+
+def detached(script):
+    """Return a shell command that starts `script` as a daemon without inherited descriptors."""
+    start = "import subprocess, sys; subprocess.Popen(sys.argv[1], shell=True, start_new_session=1)"
+    return shlex.join([sys.executable, "-c", start, f"exec >/dev/null 2>&1; {script}"])
+
+
+def test_a_lost_lock_stops_all_descendants_before_raftctl_exits(node, tmp_path):
+    pid, log = tmp_path / "pid", tmp_path / "log"
+    daemon = f"trap 'echo TERM >>{log}' TERM; echo $$ >{pid}; while :; do sleep 0.05; done"
+    with holder(node, "", f"{detached(daemon)}; exec sleep 600") as run:
+        wait_until(lambda: pid.exists() and pid.read_text(), "the daemon runs")
+        break_lock(node)
+        assert result(run)[0] == ExitCode.LOCK_LOST
+    assert not os.path.exists(f"/proc/{int(pid.read_text())}")
+    assert log.read_text() == "TERM\n"
+
+
+def test_a_normal_exit_leaves_daemons_alone_and_orphans_are_reaped(node, tmp_path):
+    stopped, stays = tmp_path / "stopped", tmp_path / "stays"
+    script = (
+        f"{detached(f'echo $$ >{stays}; exec sleep 600')}; {detached(f'echo $$ >{stopped}')};"
+        f" until test -s {stays} -a -s {stopped}; do :; done;"
+        f" while kill -0 $(cat {stopped}) 2>/dev/null; do :; done; exit 3"
+    )
+    with holder(node, "", script) as run:
+        assert result(run) == (3, "", "")
+    os.kill(int(stays.read_text()), signal.SIGKILL)
+
+
+def test_a_lost_lock_spares_the_children_that_raftctl_has_inherited(node):
+    fault = "import subprocess; print(subprocess.Popen(['sleep', '600'], stdout=-3, stderr=-3).pid)"
+    with holder(node, f"{fault}; sys.stdout.flush()", "echo runs; exec sleep 600") as run:
+        inherited, _ = int(run.stdout.readline()), run.stdout.readline()
+        break_lock(node)
+        assert result(run)[0] == ExitCode.LOCK_LOST
+        os.kill(inherited, signal.SIGKILL)

@@ -28,7 +28,7 @@ _NOTES = """COMMAND receives a fencing token in RAFTD_LOCK_TOKEN. Each later hol
 larger token. Pass the token to any resource that can reject an outdated one,
 such as `kv put --held`. The token is the only protection in two cases: if
 raftctl is frozen (SIGSTOP) while another host acquires the lock, or if raftctl
-is killed on a partitioned host and child processes of COMMAND keep running.
+is killed and child processes of COMMAND keep running.
 
 Put sudo before raftctl, not in COMMAND: only root can stop root's processes."""
 
@@ -73,9 +73,9 @@ def lock(
     status of COMMAND, or with 128 + N if signal N terminated COMMAND.
 
     Leader elections and restarts of raftd do not interrupt COMMAND. If this host is partitioned, or
-    its node stops responding, COMMAND and its child processes receive SIGTERM after about 10
-    seconds, and SIGKILL 4 seconds later. Only then can another host acquire the lock. If raftctl is
-    killed, COMMAND is killed too.
+    its node stops responding, COMMAND and all its descendants, including daemons, receive SIGTERM
+    after about 10 seconds, and SIGKILL 4 seconds later. Only then can another host acquire the
+    lock. If raftctl is killed, COMMAND is killed too.
     """
     if not name:
         raise click.UsageError("NAME is empty.")

@@ -5,7 +5,8 @@ in time if the lock is lost. That thread waits for nothing else: further threads
 examine other processes.
 
 The command inherits a file that it does not use. The flock(2) lock on this file tells
-raftd and raftctl whether any process that inherited the file is still alive.
+raftd and raftctl whether any process that inherited the file is still alive. A lost lock stops
+these processes, and also all descendants of the command, which may have closed the file.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from raftctl.child import is_starting, run
+from raftctl.commands.store.lock_descendants import Descendants
 from raftd.client import blocking
 from raftd.client.leases import boot_time
 from raftd.client.locks import AsyncLock
@@ -52,20 +54,27 @@ def run_locked(lock: AsyncLock, files: Sequence[int], command: Sequence[str]) ->
     """
     file, probe = files
     os.set_inheritable(file, True)
-    guard = _Guard(lock, file)
-    try:
-        status = run(command, {"RAFTD_LOCK_TOKEN": str(lock.token)}, guard.watch)
-    except LeaseLost as error:
-        message = f"{command[0]} was not started: the lock was lost: {error.reason}"
-        raise Failure(message, ExitCode.LOCK_LOST) from error
-    except Failure:
+    descendants = Descendants()
+    guard = _Guard(lock, file, descendants)
+    environment = {"RAFTD_LOCK_TOKEN": str(lock.token)}
+    with descendants.adopted():
+        try:
+            status = run(command, environment, guard.watch, descendants.reap)
+        except LeaseLost as error:
+            message = f"{command[0]} was not started: the lock was lost: {error.reason}"
+            raise Failure(message, ExitCode.LOCK_LOST) from error
+        except Failure:
+            guard.end()
+            raise
+        os.close(file)
+        with descendants.reaped():
+            _wait_for_others(probe, command[0])
+            reason = guard.reason
+            while reason is not None and descendants.pids():
+                time.sleep(_PAUSE_S)
         guard.end()
-        raise
-    os.close(file)
-    _wait_for_others(probe, command[0])
-    guard.end()
-    if guard.reason is not None:
-        raise Failure(f"{command[0]} was stopped: {guard.reason}", ExitCode.LOCK_LOST)
+    if reason is not None:
+        raise Failure(f"{command[0]} was stopped: {reason}", ExitCode.LOCK_LOST)
     return status
 
 
@@ -86,10 +95,10 @@ def _wait_for_others(probe: int, command: str) -> None:
 class _Guard:
     """Stops the command if the lock is lost, and records why in `reason`."""
 
-    def __init__(self, lock: AsyncLock, file: int) -> None:
+    def __init__(self, lock: AsyncLock, file: int, descendants: Descendants) -> None:
         self.reason: str | None = None
         self._lock = lock
-        self._pid = 0
+        self._descendants = descendants
         self._path = os.readlink(f"/proc/self/fd/{file}")  # noqa: PTH115
         self._is_over = threading.Event()
         self._unexamined: deque[tuple[str, int]] = deque()
@@ -98,7 +107,7 @@ class _Guard:
 
     def watch(self, pid: int, channel: socket.socket) -> None:
         """Guard a child that has not started the command yet. Raises LeaseLost."""
-        self._pid = pid
+        self._descendants.command = pid
         blocking.run(self._lock.check())
         threading.Thread(target=self._guard, args=(channel,), daemon=True).start()
         with suppress(RuntimeError):  # too many threads
@@ -123,7 +132,7 @@ class _Guard:
             if not self._is_over.is_set():
                 self.reason = reason
                 if is_starting(channel):  # it must never run, even if it would ignore SIGTERM
-                    _kill(self._pid, signal.SIGKILL)
+                    _kill(self._descendants.command, signal.SIGKILL)
                 self._stop(min(until - KILL_S, boot_time() + TERM_S - KILL_S))
 
     def _stop(self, kill_at: float) -> None:
@@ -139,12 +148,15 @@ class _Guard:
             self._is_over.wait(_PAUSE_S)
 
     def _send(self, number: signal.Signals) -> None:
-        """Signal the command now, and queue the other processes for `_signal_inheritors`."""
+        """Signal the command and its descendants now, and queue the other processes for
+        `_signal_inheritors`."""
+        family = [self._descendants.command, *self._descendants.pids()]
         if not self._unexamined:
-            skipped = {str(self._pid), str(os.getpid()), *self._examining}
+            skipped = {*map(str, family), str(os.getpid()), *self._examining}
             pids = filter(str.isdecimal, names_in("/proc"))
             self._unexamined += [(pid, number) for pid in pids if pid not in skipped]
-        _kill(self._pid, number)
+        for pid in family:
+            _kill(pid, number)
 
     def _signal_inheritors(self) -> None:
         """Signal the queued processes that inherited the lock and that this user may inspect."""

@@ -2,12 +2,11 @@
 
 Killing a process group misses daemons, because they start a session of their own. The child is
 therefore only a supervisor. It runs the work in a second process, and adopts all orphans below
-itself (prctl(2), PR_SET_CHILD_SUBREAPER), so that they can be found and killed.
+itself, so that they can be found and killed.
 """
 
 from __future__ import annotations
 
-import ctypes
 import os
 import signal
 import threading
@@ -15,10 +14,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
+from raftd.ha.base.subreaper import set_subreaper
 from raftd.ha.local.command import Command
 from raftd.ha.systemd.processes import with_descendants
 
-_PR_SET_CHILD_SUBREAPER = 36
 _MAX_OUTPUT_BYTES = 1 << 20
 """Output is kept in memory, so anything beyond this size is discarded."""
 _CHUNK_BYTES = 1 << 16
@@ -47,7 +46,7 @@ class ContainedCommand(Command):
 
 def _supervise(work: Callable[[], object]) -> None:
     """Run `work` in another process, kill what it leaves behind, and exit with its status."""
-    ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1))
+    set_subreaper(is_enabled=True)
     source, sink = os.pipe()
     worker = os.fork()
     if worker == 0:
@@ -58,7 +57,9 @@ def _supervise(work: Callable[[], object]) -> None:
     copier = threading.Thread(target=_copy_output, args=(source,), daemon=True)
     copier.start()
 
-    _, wait_status = os.waitpid(worker, 0)
+    exited, wait_status = os.wait()
+    while exited != worker:  # That was an orphan.
+        exited, wait_status = os.wait()
     _kill_descendants(os.getpid())
     copier.join(_FLUSH_S)
     status = os.waitstatus_to_exitcode(wait_status)

@@ -213,11 +213,18 @@ def with_descendants(pids: set[int]) -> set[int]:
     while generation:
         children: set[int] = set()
         for pid in generation:
-            for thread in names_in(f"/proc/{pid}/task"):  # Each thread lists its own children.
-                children.update(map(int, text_of(f"/proc/{pid}/task/{thread}/children").split()))
+            children |= children_of(pid)
         generation = children - family
         family |= generation
     return family
+
+
+def children_of(pid: int) -> set[int]:
+    """Return the PIDs of a process's children, including zombies."""
+    children: set[int] = set()
+    for thread in names_in(f"/proc/{pid}/task"):  # Each thread lists its own children.
+        children.update(map(int, text_of(f"/proc/{pid}/task/{thread}/children").split()))
+    return children
 
 
 def _status(pid: int) -> list[str]:

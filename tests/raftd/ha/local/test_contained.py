@@ -56,3 +56,12 @@ def test_endless_output_is_discarded():
     command = start("head -c 200M /dev/zero")
     wait_until(command.has_exited, "the command exits")
     assert (command.status, len(command.close()) < 2 << 20) == (0, True)
+
+
+def test_a_command_can_wait_for_the_end_of_its_daemon(tmp_path):
+    pid = tmp_path / "pid"
+    daemon = f"(sleep 300 & echo $! >{pid})"
+    command = start(f"{daemon}; kill $(cat {pid}); while kill -0 $(cat {pid}); do :; done; exit 3")
+    wait_until(command.has_exited, "the daemon is reaped")
+    command.close()
+    assert command.status == 3
