@@ -13,6 +13,7 @@ kv/
     store, intervals                    reads and writes, by prefix and by etcd's key ranges
     validation, proposals, own_writes   checking a command, proposing it, reading it back
     watches, watch_index, revisions     watches, and the fan-out of changes to them
+    trimming                            erasing the history on request
     endpoints                           what remote clients need to choose a node
 leases/
     leases, lease_finder, ttls          granting, renewing and revoking leases
@@ -22,7 +23,7 @@ leases/
 auth/
     clients, client_list, outdated_members              accounts and their rights
     logins, login_queue, recent_logins, password_hash   passwords and tokens
-    publishing                                          what each node announces to the others
+    publishing, lost_runs                               what each node announces to the others
     bundle                                              the CAs that etcd clients must trust
 admin/
     cluster, members, keys              leadership, log, snapshots, membership and TLS keys

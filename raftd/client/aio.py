@@ -6,7 +6,7 @@ import os
 from collections.abc import AsyncIterator, Sequence
 from typing import Self
 
-from raftd.client import calls, deleting
+from raftd.client import calls, deleting, lock_keys
 from raftd.client.aio_network import AnyioNetwork
 from raftd.client.history import HistoryPager
 from raftd.client.leases import AsyncLease, AsyncSession
@@ -67,9 +67,10 @@ class AsyncClient:
         return await self._pool.do(calls.get(key, revision, stale=stale), timeout)
 
     async def delete(
-        self, key: Text, *, prefix: bool = False, timeout: float | None = None
+        self, key: Text, *, prefix: bool = False, force: bool = False, timeout: float | None = None
     ) -> Deleted:
-        return await deleting.delete(self._pool, key, prefix, timeout)
+        delete = deleting.force if force else deleting.delete
+        return await delete(self._pool, key, prefix, timeout)
 
     async def range(
         self,
@@ -105,8 +106,11 @@ class AsyncClient:
         then: Sequence[Operation] = (),
         otherwise: Sequence[Operation] = (),
         *,
+        force: bool = False,
         timeout: float | None = None,
     ) -> Outcome:
+        if not force:
+            await lock_keys.check(self._pool, (*then, *otherwise), timeout)
         return await self._pool.do(calls.txn(Txn(compare, then, otherwise)), timeout)
 
     def watch(

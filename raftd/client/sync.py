@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterator, Sequence
 from typing import Self
 
-from raftd.client import calls, deleting
+from raftd.client import calls, deleting, lock_keys
 from raftd.client.blocking import BlockingNetwork, run
 from raftd.client.history import HistoryPager
 from raftd.client.leases import AsyncLease, AsyncSession
@@ -84,14 +84,20 @@ class Client:
         """
         return run(self._pool.do(calls.get(key, revision, stale=stale), timeout))
 
-    def delete(self, key: Text, *, prefix: bool = False, timeout: float | None = None) -> Deleted:
+    def delete(
+        self, key: Text, *, prefix: bool = False, force: bool = False, timeout: float | None = None
+    ) -> Deleted:
         """Delete `key`, or with `prefix`, all keys that begin with it. A missing key is no error.
 
         Up to 10,000 keys are deleted atomically. A larger number is deleted in batches, and
         `timeout` applies to each batch. If a batch after the first fails, this raises
         OutcomeUnknown.
+
+        If a lock is in use, and the deletion would remove the key of its holder or of a waiter,
+        this raises Refused with the code "lock-in-use". `force` deletes such keys too.
         """
-        return run(deleting.delete(self._pool, key, prefix, timeout))
+        delete = deleting.force if force else deleting.delete
+        return run(delete(self._pool, key, prefix, timeout))
 
     def range(
         self,
@@ -135,13 +141,17 @@ class Client:
         then: Sequence[Operation] = (),
         otherwise: Sequence[Operation] = (),
         *,
+        force: bool = False,
         timeout: float | None = None,
     ) -> Outcome:
         """Run an atomic transaction: `then` if all comparisons are true, or else `otherwise`.
 
         No other write can happen between the comparisons and the operations. The returned Outcome
-        is true if all comparisons were true.
+        is true if all comparisons were true. As for `delete`, a deletion in either branch must not
+        break a lock unless you set `force`.
         """
+        if not force:
+            run(lock_keys.check(self._pool, (*then, *otherwise), timeout))
         return run(self._pool.do(calls.txn(Txn(compare, then, otherwise)), timeout))
 
     def watch(

@@ -99,7 +99,9 @@ def txn(call: Call, request: Message) -> None:
 
 async def compact(call: Call, request: Message) -> Message:
     store = call.api.intervals
-    revision = await store.compact(request.revision, caller=call.caller, timeout=call.timeout)
+    revision = await store.compact(
+        request.revision, physical=request.physical, caller=call.caller, timeout=call.timeout
+    )
     return pb.HeaderResponse(header=call.port.header(revision))
 
 

@@ -20,10 +20,7 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import document
 from raftd.ha.cluster import encoding
-from raftd.ha.cluster.call_errors import checked_reply
 
-_STEP = 10_000
-"""The maximum number of keys that one request deletes."""
 _EXAMPLES = """
 raftctl kv put app/mode blue
 raftctl kv get app/mode
@@ -53,6 +50,11 @@ _revision = click.option(
     help="Read the data as of revision N.",
 )
 _base64 = click.option("--base64", is_flag=True, help="Read and print keys and values as base64.")
+force_option = click.option(
+    "--force",
+    is_flag=True,
+    help="Also delete the keys of locks that are in use. Two holders may then work at once.",
+)
 _stale = click.option(
     "--stale",
     is_flag=True,
@@ -64,6 +66,7 @@ _LAZY = {
     "cas": "raftctl.commands.store.kv_cas:cas",
     "history": "raftctl.commands.store.kv_history:history",
     "revert": "raftctl.commands.store.kv_history:revert",
+    "trim": "raftctl.commands.store.kv_history:trim",
     "txn": "raftctl.commands.store.kv_txn:txn",
     "watch": "raftctl.commands.store.kv_watch:watch",
 }
@@ -210,9 +213,10 @@ def get(
 )
 @_key
 @click.option("--prefix", is_flag=True, help="Delete all keys that start with KEY.")
+@force_option
 @_base64
 @pass_session
-def delete(session: CommandSession, key: str, prefix: bool, base64: bool) -> None:
+def delete(session: CommandSession, key: str, prefix: bool, force: bool, base64: bool) -> None:
     """Delete KEY, or all keys with a prefix.
 
     It is not an error if the key does not exist. To preview which keys --prefix would delete, run
@@ -220,30 +224,35 @@ def delete(session: CommandSession, key: str, prefix: bool, base64: bool) -> Non
 
     More than 10,000 keys are deleted in several batches. If a batch fails after some keys have been
     deleted, the command exits with status 9.
+
+    The lock NAME keeps keys below NAME/. If the deletion would break a lock that is in use, the
+    command deletes nothing, and exits with status 6.
     """
     if prefix:
-        _delete_all(session, arguments.argument(key, "KEY", base64=base64))
+        _delete_all(session, arguments.argument(key, "KEY", base64=base64), force=force)
         return
-    answer = session.call(f"{KV}.Delete", _parameters(session, key, base64), changes=True)
+    parameters = _parameters(session, key, base64)
+    if not force:
+        protect_locks(session, [{"delete": parameters["key"]}])
+    answer = session.call(f"{KV}.Delete", parameters, changes=True)
     existed = answer["deleted"] > 0
     changed(session, answer["revision"], existed, "deleted" if existed else "did not exist")
 
 
-def _delete_all(session: CommandSession, prefix: bytes) -> None:
+def protect_locks(session: CommandSession, operations: list[dict[str, Any]]) -> None:
+    """Raise Failure if one of these operations of a transaction would break a lock."""
+    if any("delete" in operation or "txn" in operation for operation in operations):
+        from raftctl.commands.store import kv_deleting  # noqa: PLC0415 - it takes long to load
+
+        kv_deleting.protect_locks(session, operations)
+
+
+def _delete_all(session: CommandSession, prefix: bytes, *, force: bool) -> None:
     if not prefix:
         raise click.UsageError("An empty KEY with --prefix would remove all keys.")
-    from raftd.client.deleting import Steps  # noqa: PLC0415 - the typed calls take long to load
+    from raftctl.commands.store import kv_deleting  # noqa: PLC0415 - it takes long to load
 
-    steps = Steps(prefix, _STEP)
-    while (call := steps.next_call()) is not None:
-        try:
-            reply = session.call(call.method, call.within(session.seconds), changes=True)
-            with checked_reply():
-                steps.take(call.answer(reply))
-        except Failure as failure:
-            if not steps.deleted:
-                raise
-            raise Failure(steps.stopped_by(failure), ExitCode.OUTCOME_UNKNOWN) from failure
+    steps = kv_deleting.delete_prefix(session, prefix, force=force)
     deleted, revision = steps.deleted, steps.revision
     if session.json:
         session.printer.json({"revision": revision, "deleted": deleted})

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from raftctl.commands.store.kv import changed, new_value
+from raftctl.commands.store.kv import changed, force_option, new_value, protect_locks
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing import arguments
 from raftctl.parsing.completion import complete_keys
@@ -40,6 +40,7 @@ if TYPE_CHECKING:
 )
 @click.option("--absent", is_flag=True, help="Require that the key does not exist.")
 @click.option("--delete", is_flag=True, help="Delete the key instead of setting it.")
+@force_option
 @click.option("--file", type=click.Path(), help="Read the value from this file.")
 @click.option("--base64", is_flag=True, help="Read and print keys and values as base64.")
 @pass_session
@@ -51,6 +52,7 @@ def cas(
     expect_revision: int | None,
     absent: bool,
     delete: bool,
+    force: bool,
     file: str | None,
     base64: bool,
 ) -> None:
@@ -67,6 +69,8 @@ def cas(
         wanted = arguments.argument(expect, "--expect", base64=base64)
         compare = {"key": name, "value": encoding.wire(wanted)}
     change = {"delete": name} if delete else {"put": name, **new_value(value, file, base64)}
+    if not force:
+        protect_locks(session, [change])
     parameters = {
         "compare": [compare],
         "then": [change],

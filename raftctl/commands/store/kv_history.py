@@ -1,4 +1,4 @@
-"""`raftctl kv history` and `raftctl kv revert`: show and restore earlier versions of keys."""
+"""`raftctl kv history`, `revert` and `trim`: show, restore and erase earlier versions of keys."""
 
 from __future__ import annotations
 
@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     from raftd.ha.cluster.responses import Event, Item
 
 _DEFAULT_COUNT = 20
+_TRIM_TIMEOUT_S = 3600.0
+"""A long history is erased in many steps, each of which has the usual timeout."""
 _HEADS = (
     Column("REVISION", right=True),
     Column("TIME"),
@@ -136,6 +138,34 @@ def revert(session: CommandSession, key: str, revision: int, base64: bool) -> No
             ExitCode.COMPARE_FAILED,
         )
     _reverted(session, answer["revision"], changed=True)
+
+
+@click.command(
+    cls=Command,
+    examples="""
+    raftctl kv trim
+    raftctl kv trim 42
+    """,
+)
+@click.argument("revision", required=False, type=click.IntRange(1, 2**63 - 1))
+@pass_session
+def trim(session: CommandSession, revision: int | None) -> None:
+    """Erase the history of all keys, up to REVISION or up to now.
+
+    Use this command after you have deleted or replaced a secret. Earlier values are then in no new
+    backup, and cannot be read or reverted to. The current values are kept. The command also erases
+    the earlier runs of jobs, and the events that `raftctl events` and `raftctl explain` show.
+
+    Existing backups, and each node's Raft log and snapshots, keep the erased values until they are
+    replaced. The command requires root. If it is interrupted, run it again.
+    """
+    parameters = {"revision": revision, "timeout_ms": session.timeout_ms}
+    session.timeout = session.timeout or _TRIM_TIMEOUT_S
+    trimmed = session.call(f"{KV}.Trim", parameters, changes=True)["trimmed"]
+    if session.json:
+        session.printer.json({"trimmed": trimmed})
+    else:
+        session.printer.lines([f"erased the history up to revision {trimmed}"])
 
 
 def _reverted(session: CommandSession, revision: int, *, changed: bool) -> None:

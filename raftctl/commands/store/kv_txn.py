@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from raftctl.commands.store.kv import force_option, protect_locks
 from raftctl.output import json_fields
 from raftctl.output.command_session import CommandSession
 from raftctl.output.listing import show
@@ -71,16 +72,20 @@ def _keys(flag: str, text: str, metavar: str = "KEY") -> Callable[[Any], Any]:
 @_keys("--else-get", "Read KEY if a comparison is false.")
 @_pairs("--else-put", "KEY VALUE", "Set KEY if a comparison is false.")
 @_keys("--else-delete", "Delete KEY if a comparison is false.")
+@force_option
 @click.option("--base64", is_flag=True, help="Read and print keys and values as base64.")
 @pass_session
-def txn(session: CommandSession, /, file: str | None, base64: bool, **given: Any) -> None:
+def txn(
+    session: CommandSession, /, file: str | None, force: bool, base64: bool, **given: Any
+) -> None:
     """Compare, write and read keys in one atomic transaction.
 
     The transaction is applied completely, at a single revision, or not at all. Specify the
     comparisons and operations as options, or in a JSON FILE (- for standard input).
 
     If a comparison is false, the command reports which one and exits with status 8. It exits with
-    status 1 if the transaction was applied but the results of its reads were lost.
+    status 1 if the transaction was applied but the results of its reads were lost. It exits with
+    status 6 if a deletion in either branch would break a lock that is in use.
     """
     if file is None:
         parameters = _from_options(given, base64=base64)
@@ -90,6 +95,8 @@ def txn(session: CommandSession, /, file: str | None, base64: bool, **given: Any
         parameters = txn_file.read(file, base64=base64)
     if not any(parameters.values()):
         raise click.UsageError("Nothing to do: specify FILE, or options such as --put.")
+    if not force:
+        protect_locks(session, [*parameters.get("then", ()), *parameters.get("otherwise", ())])
     asked = parameters | {"timeout_ms": session.timeout_ms}
     answer = session.call(f"{KV}.Txn", asked, changes=True)
     if session.json:

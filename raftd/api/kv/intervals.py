@@ -16,6 +16,7 @@ from raftd import errors
 from raftd.api.base.access import DAEMON, Action, Caller, check_interval
 from raftd.api.base.limits import within
 from raftd.api.base.pending_result import PendingResult
+from raftd.api.kv import trimming
 from raftd.api.kv.endpoints import check_member
 from raftd.api.kv.revisions import Encode, unchanged
 from raftd.api.kv.store import TIME_TO_READ, Store, decode_answer
@@ -196,10 +197,23 @@ class Intervals:
             floor=Floor(decided.revision, recipient=done.recipient),
         ).when_done(partial(_recalled, decided, done))
 
-    async def compact(self, revision: int, *, caller: Caller, timeout: float) -> int:
-        """Refuse reads and new watches before `revision`. Returns the revision of this change."""
+    async def compact(
+        self, revision: int, *, physical: bool = False, caller: Caller, timeout: float
+    ) -> int:
+        """Refuse reads and new watches before `revision`. Returns the revision of this change.
+
+        A `physical` compaction also erases that history, even if it had been compacted before."""
         self.check_level()
-        changed = await self._store.change(Compact(revision), caller=caller, timeout=timeout)
+        erase = partial(trimming.trim, self._store, revision, caller=DAEMON, timeout=timeout)
+        erases = physical and revision > 0
+        try:
+            changed = await self._store.change(Compact(revision), caller=caller, timeout=timeout)
+        except errors.Refused as error:
+            if erases and error.code == Code.TRIMMED:
+                await erase()  # The client may be repeating a call that has timed out.
+            raise
+        if erases:
+            await erase()
         return changed.revision
 
     def watch(

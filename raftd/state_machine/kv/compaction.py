@@ -1,7 +1,7 @@
 """etcd's compaction: `compact` records a revision, and `check` refuses reads of older ones.
 
 It deletes nothing. Kubernetes compacts every five minutes, and would otherwise take the history
-away from everybody else. Only `Trim` frees space.
+away from everybody else. Only `Trim` frees space, which follows a compaction that is `physical`.
 """
 
 from __future__ import annotations

@@ -7,6 +7,7 @@ from functools import partial
 import msgspec
 
 from raftd.api.base.limits import DEFAULT_TIMEOUT_MS, timeout_seconds, within
+from raftd.api.kv import trimming
 from raftd.api.kv.revisions import Change
 from raftd.api.kv.store import Store
 from raftd.api.kv.watches import Watches
@@ -136,6 +137,11 @@ class KV:
             timeout=timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS),
         )
         return Later(answer, _happened)
+
+    async def trim(self, call: Call, revision: int | None, timeout_ms: int | None) -> Reply:
+        timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
+        trimmed = await trimming.trim(self._store, revision, caller=call.caller, timeout=timeout)
+        return {"trimmed": trimmed}
 
     async def watch(self, call: Call, key: bytes, prefix: bool | None, after: int | None) -> Reply:
         if call.send is None:

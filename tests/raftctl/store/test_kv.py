@@ -139,7 +139,9 @@ def test_delete_with_a_prefix(daemon: FakeDaemon, raftctl: Raftctl) -> None:
 
     def answer(asked: dict[str, Any]) -> Any:
         (operation,) = asked["then"]
-        assert operation == {"delete": base64(b"k/"), "prefix": True, "limit": 10_000}
+        assert operation.items() >= {"delete": base64(b"k/"), "prefix": True}.items()
+        if "limit" not in operation and left[0] > 10_000:
+            return Error("io.raftd.KV.Refused", {"reason": "too many keys"})
         count = min(left[0], 10_000)
         left[0] -= count
         results = [{"items": [], "more": False, "deleted": count}]
@@ -147,13 +149,13 @@ def test_delete_with_a_prefix(daemon: FakeDaemon, raftctl: Raftctl) -> None:
 
     daemon.answers["Txn"] = answer
     assert raftctl("kv", "delete", "k/", "--prefix").text == "revision 44 (20007 keys deleted)\n"
-    assert len(daemon.asked("Txn")) == 3
+    assert len(daemon.asked("Txn")) == 4
     left[0] = 1
     assert raftctl("kv", "delete", "k/", "--prefix").text == "revision 44 (1 key deleted)\n"
     found = json.loads(raftctl("kv", "delete", "k/", "--prefix", "-o", "json").out)
     assert found == {"revision": 44, "deleted": 0}
     result = raftctl("kv", "delete", "", "--prefix")
-    assert (result.code, len(daemon.asked("Txn"))) == (2, 5)
+    assert (result.code, len(daemon.asked("Txn"))) == (2, 6)
     assert "An empty KEY with --prefix would remove all keys." in result.err
 
 

@@ -191,3 +191,11 @@ def test_revert_to_an_unavailable_value_exits_with_status_5(
     result = raftctl("kv", "revert", "k", "--to", "8")
     assert (result.code, result.err) == (5, f"raftctl: {sentence}\n")
     assert daemon.asked("Txn") == []
+
+
+@pytest.mark.parametrize("revision", [None, 42])
+def test_trim_reports_up_to_where_the_history_is_erased(fake_node, raftctl, revision):
+    words = ("kv", "trim", *([str(revision)] if revision else []))
+    fake_node.answers["Trim"] = lambda asked: {"trimmed": asked["revision"] or 58}
+    assert raftctl(*words).text == f"erased the history up to revision {revision or 58}\n"
+    assert json.loads(raftctl(*words, "-o", "json").text) == {"trimmed": revision or 58}

@@ -1,6 +1,6 @@
 """etcd's operations on a follower: own writes, watches, compaction, guards and leases."""
 
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager, nullcontext
 from itertools import product
 
 import pytest
@@ -8,6 +8,7 @@ import trio
 
 from raftd import errors
 from raftd.api.api import Api
+from raftd.api.kv import trimming
 from raftd.api.kv.revisions import Change
 from raftd.errors import Code
 from raftd.state_machine import features
@@ -246,3 +247,36 @@ async def test_a_lagging_node_does_not_report_the_ttl_of_an_earlier_lease_with_t
             assert await code_of(api.leases.keep_alive(1, **REMOTE)) == Code.LEASE_LOST
             await api.remote_leases.grant(10_000, 1, **REMOTE)
             assert (await api.leases.keep_alive(1, **REMOTE)).ttl_ms == 10_000
+
+
+async def values_in_history(api):
+    events = (await api.store.history(b"", prefix=True, **ROOT)).events
+    return {event.value for event in events if not event.key.startswith(b"raftd/")}
+
+
+@pytest.mark.parametrize("was_compacted", [False, True])
+async def test_only_a_physical_compaction_erases_the_history(
+    autojump_clock, tmp_path, was_compacted
+):
+    async with following(tmp_path) as (api, _):
+        await api.intervals.put(b"kept", b"current", **REMOTE)
+        await api.intervals.put(b"k", b"secret", **REMOTE)
+        revision = (await api.store.delete(b"k", **ROOT)).revision
+        await api.intervals.compact(revision if was_compacted else revision - 1, **REMOTE)
+        assert b"secret" in await values_in_history(api)
+        with pytest.raises(errors.Refused) if was_compacted else nullcontext():
+            await api.intervals.compact(revision, physical=True, **REMOTE)
+        assert await values_in_history(api) == {b"current"}
+
+
+async def test_a_trim_erases_the_history_in_steps(autojump_clock, tmp_path, monkeypatch):
+    monkeypatch.setattr(trimming, "STEP_EVENTS", 4)
+    async with following(tmp_path) as (api, node):
+        puts = [await api.store.put(b"k", b"%d" % number, **ROOT) for number in range(20)]
+        assert await code_of(trimming.trim(api.store, None, **MEMBER)) == Code.NOT_PERMITTED
+        assert await code_of(trimming.trim(api.store, 10**6, **ROOT)) == Code.FUTURE_REVISION
+        assert await trimming.trim(api.store, puts[17].revision, **ROOT) == puts[17].revision
+        assert await values_in_history(api) == {b"17", b"18", b"19"}
+        assert node.applied_index >= puts[-1].revision + 4
+        await trimming.trim(api.store, None, **ROOT)
+        assert await values_in_history(api) == {b"19"}
