@@ -56,7 +56,7 @@ def facts(
             f"the running node has lost data files ({lost[0]}{more}). Do not stop the node, because"
             f" it may have the last copy. Save a backup, and then {_RUNBOOK}"
         )
-        yield Fact("data-deleted", cause, "raftctl snapshot save ~/raftd-rescue")
+        yield Fact("data-deleted", cause, "raftctl snapshot save --stale ~/raftd-rescue")
     elif denied is not None:
         yield _denied(disk.path, denied)
     elif (file := state.lost_file()) is not None:

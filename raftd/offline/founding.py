@@ -51,7 +51,9 @@ def date_ms(info: Backup, first_index: int) -> int | None:
     return found if 0 < info.time_ms < found < first_index // INDEXES_PER_MS else None
 
 
-def new_cluster_id(config: Config, info: Backup, voters: OldVoters, first_index: int) -> bytes:
+def new_cluster_id(
+    config: Config, info: Backup, voters: OldVoters, first_index: int, *, has_lasting_leases: bool
+) -> bytes:
     """Return the ID of a cluster that is restored from a backup. Every host computes the same ID if
     the backup, members, label and first index are the same."""
     members = sorted(f"{name}={url}" for name, url in config.members.items())
@@ -59,6 +61,8 @@ def new_cluster_id(config: Config, info: Backup, voters: OldVoters, first_index:
         members.append("dated")  # Earlier releases store another date, so they would diverge.
     if voters.can_form_majority():
         members.append("old-voters")  # 0.7.0 does not record them, so it would diverge.
+    if has_lasting_leases:
+        members.append("leases")  # 0.7.0 deletes them, so it would diverge.
     return cluster_id.restored((config.cluster, info.sha256, *members), first_index)
 
 

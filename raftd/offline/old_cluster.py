@@ -18,6 +18,7 @@ from raftd.config.config import Config
 from raftd.exit_status import ExitStatus
 from raftd.node.peers import old_voters
 from raftd.node.peers.old_voters import OldVoters, Survey
+from raftd.offline import lost_leases
 from raftd.scheduler.scheduler import Scheduler
 from raftd.state_machine import database
 from raftd.state_machine.kv import leases
@@ -107,6 +108,8 @@ def begin_state(path: Path, first_index: int, date_ms: int | None, voters: OldVo
             entry = Committed(index - lease_count - 1, 0, time_ms, None)
             value = msgspec.json.encode(voters, order="sorted")
             Changes().put(cursor, entry, 0, Put(OLD_VOTERS.encode(), value))
+        for line in lost_leases.describe(cursor):
+            click.echo(line)
         leases.reset_all(cursor, index, date_ms)
 
     database.begin_at(path, first_index, prepare)

@@ -83,7 +83,8 @@ def restore(
 
     Use this command for disaster recovery or to migrate from etcd. It creates this node's data
     directory. The node must be stopped and must not have any data. The new cluster has a new
-    cluster ID and the data of the backup.
+    cluster ID and the data of the backup. Keys with a TTL are kept if they had more than ten
+    minutes left. The command lists the other keys with a lease, such as locks, which it drops.
 
     Stop all nodes of the old cluster first. As long as a majority of them is running, they keep
     their services and floating addresses up, even if they have no leader and accept no writes.
@@ -117,10 +118,10 @@ def restore(
         if not force:
             old_cluster.refuse_if_running(source.old_voters, _begun(config, source, given, chosen))
         config = _with_agreed_members(config, info, given)
+        cluster_id = _cluster_id(config, source, first_index)
         offline.become_owner_of(target)
         members = Configuration(tuple(sorted(config.members)), addresses=dict(config.members))
         begin = SnapshotMetadata(first_index - 1, info.last_included_term, members)
-        cluster_id = founding.new_cluster_id(config, info, source.old_voters, first_index)
         identity = new_identity(REAL_FILES, config.name, cluster_id)
         seed(REAL_FILES, target, identity, begin, partial(source.write_state, first_index))
     source.report(target)
@@ -198,8 +199,14 @@ def _begun(
     if given is not None:
         members = hosts.members(given.split(","), encrypted=False)
         config = msgspec.structs.replace(config, members=members)
-    cluster_id = founding.new_cluster_id(config, source.info, source.old_voters, chosen)
-    return old_cluster.NewCluster(config, cluster_id)
+    return old_cluster.NewCluster(config, _cluster_id(config, source, chosen))
+
+
+def _cluster_id(config: Config, source: Source, first_index: int) -> bytes:
+    has_leases = source.has_lasting_leases()
+    return founding.new_cluster_id(
+        config, source.info, source.old_voters, first_index, has_lasting_leases=has_leases
+    )
 
 
 def _start_hint(name: str) -> str:

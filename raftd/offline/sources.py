@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sqlite3
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import BinaryIO, Protocol
 
@@ -13,8 +15,9 @@ from raftd.exit_status import ExitStatus
 from raftd.node.peers.old_voters import OldVoters
 from raftd.offline import founding, offline, old_cluster
 from raftd.offline.clients import print_clients
-from raftd.state_machine import copies
+from raftd.state_machine import copies, database
 from raftd.state_machine.errors import CorruptState
+from raftd.state_machine.kv import leases
 from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.storage import backup
 from raftd.storage.backup import Backup, InvalidBackup
@@ -25,6 +28,9 @@ class Source(Protocol):
     info: Backup
     old_voters: OldVoters
     """The raftd nodes that may still run the cluster that the data comes from."""
+
+    def has_lasting_leases(self) -> bool:
+        """Return whether the state will keep leases that `info` does not already imply."""
 
     def write_state(self, first_index: int, path: Path) -> None:
         """Create the state file `path` for a cluster whose log begins at `first_index`. Raises
@@ -72,9 +78,17 @@ class BackupSource:
         self.old_voters = OldVoters(dict(self.info.members))
         if self.info.is_marked_stale:
             say.warning(
-                f"{file.name} is a stale backup from the state of a stopped node: it ends at entry"
+                f"{file.name} is a stale backup: it ends at entry"
                 f" {self.info.last_included_index}, and may lack later acknowledged writes"
             )
+
+    def has_lasting_leases(self) -> bool:
+        # The first releases have no table of leases. `copy_state` reports a corrupt file.
+        with suppress(sqlite3.DatabaseError):
+            connection = database.connect(Path(self._file.name), mode="ro", immutable=True)
+            with closing(connection):
+                return bool(leases.lasting(connection.cursor()))
+        return False
 
     def write_state(self, first_index: int, path: Path) -> None:
         self.copy_state(path, "restoring")

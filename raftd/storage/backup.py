@@ -27,8 +27,8 @@ from zlib import crc32
 MAGIC = b"raftd-backup"
 FORMAT = 1
 STALE = "+stale"
-"""Ends the `version` of a backup that was saved from a corrupt data directory. The mark is not a
-field, because earlier releases reject unknown fields. They show the version."""
+"""Ends the `version` of a backup that may lack acknowledged writes. The mark is not a field,
+because earlier releases reject unknown fields. They show the version."""
 _END = 8 + 4 + len(MAGIC)
 _MAX_BODY = 4 << 20
 _PIECE = 1 << 20
@@ -69,7 +69,8 @@ class Backup(NamedTuple):
 
     @property
     def is_marked_stale(self) -> bool:
-        """Whether the file records that it may lack acknowledged writes. Not all stale ones do."""
+        """Whether the file records that it may lack acknowledged writes. Up to 0.7.0, a stale
+        backup of a running node does not."""
         return self.version.endswith(STALE)
 
 

@@ -71,7 +71,7 @@ def test_stale_backups_never_displace_current_ones(seed, tmp_path, monkeypatch):
         elif outcome == "stale":
             stale = [f"{now}.stale.db"]
         has_failed = outcome in {"failed", "interrupted"}
-        assert bool(done.returncode) == has_failed, done.stderr
+        assert bool(done.returncode) == (outcome != "current"), done.stderr
         assert timer.files() == {"notes.db", *current, *stale}, (run, outcome)
         expected = {"backup-failed": has_failed, "backup-stale": stale}
         assert timer.findings() == {code for code, holds in expected.items() if holds}
@@ -91,10 +91,10 @@ def test_a_backup_without_a_quorum_is_kept_as_stale_until_the_quorum_returns(tmp
         wait_until(lambda: saves_a_current_backup("1T1Z"), "a current backup")
         other.kill()
         done = timer.run("2T1Z", BACKUPS_KEPT="1")
-        assert (done.returncode, b"may be stale" in done.stderr) == (0, True), done.stderr
+        assert (done.returncode, b"may be stale" in done.stderr) == (4, True), done.stderr
         assert timer.files() == {"1T1Z.db", "2T1Z.stale.db"}
         assert timer.findings() == {"backup-stale"}
-        assert backup.verify(timer.directory / "2T1Z.stale.db").node == "node1"
+        assert backup.verify(timer.directory / "2T1Z.stale.db").is_marked_stale
         other.start()
         wait_until(lambda: saves_a_current_backup("3T1Z"), "a current backup")
         assert timer.files() == {"3T1Z.db"}

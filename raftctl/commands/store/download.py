@@ -33,13 +33,15 @@ def target(name: str) -> Path | None:
     return None
 
 
-def fetch(session: Session, path: Path | None, at: int | None) -> Backup:
+def fetch(session: Session, path: Path | None, at: int | None, *, is_stale: bool = False) -> Backup:
     """Save the latest snapshot, or the state after entry `at`, to a `target`. A failure leaves no
     file at `path`."""
     parameters = {} if at is None else {"at": at}
     replies = session.stream(f"{SNAPSHOTS}.Fetch", parameters)
     try:
         about = Backup(**next(replies)["snapshot"])
+        if is_stale:
+            about = about._replace(version=about.version + backup.STALE)
         pieces = _pieces(replies, Bar(about.size))
         if path is None:
             # Not through sys.stdout, whose broken pipe would make raftctl exit with status 0.
@@ -79,7 +81,9 @@ def rows(about: Backup) -> list[tuple[str, Any]]:
     members = ", ".join(
         f"{name} at {url or 'no address'}" for name, url in sorted(about.members.items())
     )
+    staleness = [("Stale", "it may lack acknowledged writes")] if about.is_marked_stale else []
     return [
+        *staleness,
         ("Entries", f"up to {about.last_included_index} of term {about.last_included_term}"),
         ("Cluster", about.cluster_id),
         ("Members", members),

@@ -20,6 +20,7 @@ from raftctl.parsing.options import Group, pass_session
 from raftd.client.errors import CallError
 from raftd.client.protocol import INVALID_PARAMETER, KV, SNAPSHOTS
 from raftd.ha.base import formats
+from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.base.text import clean
 from raftd.storage import backup
@@ -119,15 +120,18 @@ def list_snapshots(session: CommandSession) -> None:
 @snapshot.command(examples="raftctl snapshot save /backup/raftd-$(date +%F)")
 @click.argument("file", type=click.Path(dir_okay=False, readable=False, allow_dash=True))
 @click.option(
-    "--newest", is_flag=True, help="Save the most recent existing snapshot, which may be stale."
+    "--stale", "may_be_stale", is_flag=True, help="Exit with status 0 even if the backup is stale."
+)
+@click.option(
+    "--newest", is_flag=True, help="Save the most recent existing snapshot as a stale backup."
 )
 @pass_session
-def save(session: CommandSession, file: str, newest: bool) -> None:
+def save(session: CommandSession, file: str, may_be_stale: bool, newest: bool) -> None:
     """Save a backup of the cluster's current state to FILE.
 
     The backup contains every write that was acknowledged before this command started. If the node
-    cannot reach a quorum and catch up within 10 seconds, the command saves what the node has, warns
-    that the backup may be stale, and still exits with status 0. With `-o json`, check `stale`.
+    cannot reach a quorum and catch up within 10 seconds, the command saves what the node has, and
+    marks the backup as stale. It then exits with status 4, unless you specify --stale or --newest.
 
     FILE must not exist, and appears only when the backup is complete. It is a SQLite database that
     also records the cluster ID and the index of the last log entry. To create a new cluster from
@@ -140,9 +144,10 @@ def save(session: CommandSession, file: str, newest: bool) -> None:
         stale_reason: str | None = "--newest omits the writes since the last snapshot"
     else:
         _, stale_reason = _take(session, _SAVE_WAIT_S)
-    about = download.fetch(session, path, None)
-    if stale_reason is not None:
-        warning = f"the backup may be stale (it may lack acknowledged writes): {stale_reason}"
+    about = download.fetch(session, path, None, is_stale=stale_reason is not None)
+    warning = f"the backup may be stale (it may lack acknowledged writes): {stale_reason}"
+    is_accepted = may_be_stale or newest
+    if stale_reason is not None and is_accepted:
         print(f"raftctl: warning: {clean(warning)}", file=sys.stderr)
     with redirect_stdout(sys.stdout if path else sys.stderr):
         if session.json:
@@ -150,6 +155,13 @@ def save(session: CommandSession, file: str, newest: bool) -> None:
             session.printer.json({"file": str(path or file), **about._asdict(), **staleness})
         else:
             session.printer.lines([download.summary(about, path)])
+        session.printer.flush()
+    if stale_reason is not None and not is_accepted:
+        advice = (
+            "Keep it only if no other node has newer data, and run `raftctl status`. To accept a"
+            " stale backup, add --stale"
+        )
+        raise Failure(f"{warning}. It is saved, and marked as stale. {advice}", ExitCode.NO_QUORUM)
 
 
 @snapshot.command(examples="raftctl snapshot inspect /backup/raftd-2026-11-23")
@@ -172,7 +184,8 @@ def inspect(session: CommandSession, file: Path) -> None:
     except OSError as error:
         raise Failure(f"cannot read {file}: {error.strerror}") from None
     if session.json:
-        session.printer.json({"file": str(file), "whole": True, **about._asdict()})
+        verdict = {"file": str(file), "whole": True, "stale": about.is_marked_stale}
+        session.printer.json(verdict | about._asdict())
         return
     rows = [("File", Cell(f"{file}: whole"))]
     rows += [(title, Cell(text)) for title, text in download.rows(about)]

@@ -88,6 +88,9 @@ class EtcdSource:
         digest = hashlib.sha256(found.sha256 + bytes([keep_leases]) + users).hexdigest()
         self.info = Backup("", found.revision, _TERM, members, "", "", 0, found.size, digest)
 
+    def has_lasting_leases(self) -> bool:
+        return False  # The checksum in `info` covers --keep-leases.
+
     def write_state(self, first_index: int, path: Path) -> None:
         REAL_FILES.close(REAL_FILES.create(path))
         with OSErrors(path), closing(database.connect(path)) as empty:

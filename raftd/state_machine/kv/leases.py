@@ -24,7 +24,7 @@ from raftd.state_machine.kv.commands import (
     LeaseRevoke,
     SessionGrant,
 )
-from raftd.state_machine.kv.intervals import VISIBLE
+from raftd.state_machine.kv.intervals import HIDDEN, VISIBLE
 from raftd.state_machine.kv.queries import DirectLeases, Keys, Lease, Leased, Leases, LeasesFound
 from raftd.state_machine.state_machine import Committed
 
@@ -37,6 +37,10 @@ FOUNDING_TTL_MS = 60_000
 FOUNDING_CLOSED = "it only delays new leases, because this cluster was made from older data"
 INDEXES_PER_MS = 10
 """The first index of a new cluster is derived from the time: see raftd.offline.founding."""
+
+LASTING_MS = 600_000
+"""A lease with more time left than this is an expiry date, not a sign of life, so a restore keeps
+it. Patroni's leader key, for example, has 30 seconds."""
 
 _COLUMNS = "SELECT * FROM leases"
 """The last column exists only from feature level 4."""
@@ -70,16 +74,34 @@ def apply(cursor: sqlite3.Cursor, entry: Committed, command: LeaseCommand) -> Ch
 def reset_all(cursor: sqlite3.Cursor, first_index: int, date_ms: int | None = None) -> None:
     """Turn a copied state into the initial state of a cluster whose log begins at `first_index`.
 
-    All leases are deleted, so that nothing that their holders know is valid in the new cluster.
-    Each is deleted at its own revision, because no revision has room for the keys of all. There are
-    enough revisions between the last one of the old cluster and `first_index`. Every host that
-    creates the cluster computes the same result. By default, `first_index` determines the date.
+    All leases that are not `lasting` are deleted, so that nothing that their holders know is valid
+    in the new cluster. Each is deleted at its own revision, because no revision has room for the
+    keys of all. There are enough revisions between the last one of the old cluster and
+    `first_index`. Every host that creates the cluster computes the same result. By default,
+    `first_index` determines the date.
     """
-    ids = [id_ for (id_,) in cursor.execute("SELECT id FROM leases ORDER BY id")]
+    kept = lasting(cursor)
+    ids = [id_ for (id_,) in cursor.execute("SELECT id FROM leases ORDER BY id") if id_ not in kept]
     for revision, id_ in enumerate(ids, first_index - len(ids)):
         entry = Committed(revision, 0, date_ms or first_index // INDEXES_PER_MS, None)
         _end(cursor, entry, (id_,))
     cursor.execute(_INSERT, (FOUNDING, first_index - 1, FOUNDING_TTL_MS, FOUNDING_CLOSED, "", 0))
+
+
+def lasting(cursor: sqlite3.Cursor) -> set[int]:
+    """Return the leases that only limit the lifetime of keys, and have more than LASTING_MS left.
+
+    A session, or a lease with a lock or with one of raftd's own keys, stands for a process."""
+    kept = set()
+    for lease in map(_lease, cursor.execute(_COLUMNS).fetchall()):
+        if lease.ttl_ms - lease.age_ms <= LASTING_MS or lease.closed or lease.direct:
+            continue
+        rows = cursor.execute("SELECT key FROM items WHERE lease = ? AND lease != 0", (lease.id,))
+        keys = [key for (key,) in rows]
+        lock_suffix = b"/%x" % lease.id
+        if keys and not any(key.startswith(HIDDEN) or key.endswith(lock_suffix) for key in keys):
+            kept.add(lease.id)
+    return kept
 
 
 def find(

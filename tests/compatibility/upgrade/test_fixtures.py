@@ -99,8 +99,7 @@ def restored_keys(directory):
 )
 def test_a_backup_is_restored(tmp_path, release):
     expected = unpack(f"{release}-uneven", tmp_path)
-    leased = b"leased".hex()  # a restore ends all leases
-    assert restored_keys(tmp_path) == [row for row in expected["backup"] if row[0] != leased]
+    assert restored_keys(tmp_path) == expected["backup"]
 
 
 def test_a_stale_backup_is_recognized_and_restored(tmp_path):

@@ -61,12 +61,12 @@ def reopen(directory: Path) -> Disk:
     )
 
 
-def add_lease(directory: Path) -> None:
-    """Append entries that grant a lease and put the key `lock` with it."""
+def add_lease(directory: Path, key: bytes = b"lock", ttl_ms: int = 15_000) -> None:
+    """Append entries that grant a lease and put the key with it."""
     disk = reopen(directory)
     lease = disk.last_index + 1
-    disk.save(None, [entry(lease, commands.LeaseGrant(15_000))])
-    disk.save(None, [entry(lease + 1, commands.Put(b"lock", b"", lease))])
+    disk.save(None, [entry(lease, commands.LeaseGrant(ttl_ms))])
+    disk.save(None, [entry(lease + 1, commands.Put(key, b"", lease))])
     disk.close()
 
 

@@ -84,5 +84,9 @@ def test_the_previous_release_gets_another_id_because_it_records_no_old_voters(t
     members = [f"{name}={url}" for name, url in node.MEMBERS.items()]
     previous = cluster_id.restored(("", info.sha256, *members), index)
     config = load(configuration(tmp_path, "n1"))
-    assert new_cluster_id(config, info, OldVoters(node.MEMBERS), index) != previous
-    assert new_cluster_id(config, info, OldVoters({}), index) == previous
+    assert (
+        new_cluster_id(config, info, OldVoters(node.MEMBERS), index, has_lasting_leases=False)
+        != previous
+    )
+    assert new_cluster_id(config, info, OldVoters({}), index, has_lasting_leases=False) == previous
+    assert new_cluster_id(config, info, OldVoters({}), index, has_lasting_leases=True) != previous

@@ -12,6 +12,7 @@ import pytest
 from raftd.config import places
 from raftd.config.config import load
 from raftd.offline.founding import MAX_FIRST_INDEX, first_index
+from raftd.offline.sources import BackupSource
 from raftd.state_machine.kv.leases import FOUNDING
 from raftd.state_machine.kv.schema import last_event_id
 from raftd.state_machine.sqlite import SqliteState
@@ -92,6 +93,21 @@ def test_no_lease_of_the_old_cluster_is_left(directory: Path, tmp_path: Path) ->
         hashes.add(state.hash_later()())
         state.close()
     assert len(hashes) == 1
+
+
+def test_a_key_with_a_long_ttl_is_kept_and_the_dropped_keys_are_listed(directory, tmp_path):
+    node.add_lease(directory)
+    node.add_lease(directory, b"licence", 30 * 86_400_000)
+    assert raftd("recover", directory, "--to", tmp_path / "backup").exit_code == 0
+    with (tmp_path / "backup").open("rb") as file:
+        assert BackupSource(file).has_lasting_leases()
+    restored = restore(tmp_path / "backup", "--config", configuration(tmp_path, "n1"))
+    digest = node.plan_hash(raftd("recover", directory, "--force").stderr)
+    recovered = raftd("recover", directory, "--force", "--yes", digest)
+    for done, data in ((restored, tmp_path / "new/n1"), (recovered, directory)):
+        assert "Keeping 1 key with more than ten minutes" in done.stdout
+        assert "would soon expire:\n  lock\n" in done.stdout
+        assert node.value(data, b"licence") == b""
 
 
 def test_hosts_that_both_choose_an_index_make_different_clusters(

@@ -25,8 +25,9 @@ def test_save_works_across_releases(old_part, tmp_path):
             file.unlink(missing_ok=True)
             words = ("--timeout", "12", "-o", "json", "snapshot", "save", str(file), *options)
             done = attempt(command, node, "-m", "raftctl", *words)
-            assert done.returncode == 0, done.stderr
             saved = json.loads(done.stdout)
+            fails = command == CURRENT and saved["stale"] and not options
+            assert done.returncode == (4 if fails else 0), done.stderr
             assert saved.get("stale", False) == ("may be stale" in done.stderr)
             return saved
 

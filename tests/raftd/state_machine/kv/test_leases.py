@@ -222,6 +222,29 @@ def test_a_restored_cluster_has_none_of_the_earlier_leases(
     made.close()
 
 
+def test_a_restored_cluster_keeps_only_leases_that_are_expiry_dates(store, tmp_path):
+    hour_ms = 3_600_000
+    cases = {
+        1: (hour_ms, [b"kept", b"kept/2"]),
+        2: (600_000, [b"short"]),
+        3: (hour_ms, [b"aged"]),
+        4: (hour_ms, [b"closed"]),
+        5: (hour_ms, [b"lock/5", b"beside a lock"]),
+        6: (hour_ms, [b"raftd/holds/a", b"beside a hold"]),
+        7: (hour_ms, []),
+    }
+    for lease, (ttl_ms, names) in cases.items():
+        run(store, LeaseGrant(ttl_ms, lease), *(Put(name, b"", lease) for name in names))
+    aged = (3, leases(store)[3].granted, hour_ms - 600_000)
+    run(store, LeaseAge(TERM, (aged,)), LeaseClose(4, "why"))
+    made = begin(store, tmp_path)
+    assert keys(made) == [b"kept", b"kept/2"]
+    assert leases(made).keys() == {FOUNDING, 1}
+    assert end(made, 1).existed
+    assert keys(made) == []
+    made.close()
+
+
 def test_a_restored_cluster_grants_no_lease_until_its_founding_lease_expires(
     store: SqliteState, tmp_path: Path
 ) -> None:
