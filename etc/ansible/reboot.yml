@@ -12,7 +12,7 @@
     outage_option: "{{ '--accept-outage' if accept_outage | bool else '' }}"
     turn_wait_seconds: 600  # for other hosts, jobs and standbys, before the reboot
     boot_wait_seconds: 600  # for SSH, after the reboot
-    health_wait_seconds: 300  # for the node and the health checks, and again for the agents
+    health_wait_seconds: 300  # for the node, the services and the health checks, and again for the agents
     list_units: raftctl units --output=json
     # The units that this host runs or could run, according to the output in `units`.
     all_units: "{{ units.stdout_lines | map('from_json') | list }}"
@@ -44,17 +44,24 @@
         reboot_timeout: "{{ boot_wait_seconds }}"
       when: required.stat.exists or reboot_all | bool
 
-    # This command never reboots. It waits until the node has caught up, runs the checks in
-    # /etc/raftd/healthy.d, undrains the host and releases its turn. It runs even without a reboot,
-    # so that a repeated run does not get past a host that an earlier run left unhealthy.
+    - name: Set the deadline for the host's health
+      set_fact:
+        healthy_by: "{{ now().timestamp() + health_wait_seconds | int }}"
+
+    # This command never reboots. It waits until the node has caught up and the services that ran
+    # before the reboot have been active for 20 seconds, runs the checks in /etc/raftd/healthy.d,
+    # undrains the host and releases its turn. It runs even without a reboot, so that a repeated run
+    # does not get past a host that an earlier run left unhealthy.
     - name: Wait until the host is healthy
       vars:
         objects: "{{ finished.stdout_lines | map('from_json') | list }}"
         events: "{{ objects | selectattr('event', 'defined') | map(attribute='event') | list }}"
+        is_healthy: "{{ finished.rc == 0 and 'waits' not in events }}"
       command: raftctl reboot --when-needed --window never --output=json
       changed_when: "'rebooted' in events"
       register: finished
-      until: finished.rc == 0 and 'waits' not in events
+      until: is_healthy or now().timestamp() > healthy_by | float
+      failed_when: not is_healthy
       retries: "{{ health_wait_seconds | int // 3 }}"
       delay: 3
       when: not ansible_check_mode

@@ -27,10 +27,16 @@ class Turn(NamedTuple):
     since_ms: int
     """When the turn began, by the majority's time. For raftd 0.2, the leader's clock applies."""
     revision: int = 0
+    services: tuple[str, ...] = ()
+    """The host's own services that must be active again after the reboot."""
+    failed: tuple[str, ...] = ()
+    """Those of the services that were not working when the host last checked."""
 
 
 def encode(turn: Turn) -> bytes:
-    return json.dumps({k: v for k, v in turn._asdict().items() if k != "revision"}).encode()
+    record = turn._asdict()
+    del record["revision"]
+    return json.dumps({name: value for name, value in record.items() if value != ()}).encode()
 
 
 def read(value: bytes, time_ms: int, revision: int) -> Turn:
@@ -38,9 +44,22 @@ def read(value: bytes, time_ms: int, revision: int) -> Turn:
     try:
         found = json.loads(value)
         node, boot, drained = str(found["node"]), str(found["boot"]), found["drained"] is True
-        return Turn(node, boot, drained, int(found.get("since_ms", time_ms)), revision)
+        since_ms = int(found.get("since_ms", time_ms))
+        services = tuple(map(str, found.get("services", ())))
+        failed = tuple(map(str, found.get("failed", ())))
+        return Turn(node, boot, drained, since_ms, revision, services, failed)
     except (LookupError, TypeError, OverflowError, RecursionError) as error:
         raise ValueError("invalid reboot record") from error
+
+
+def describe_failed(turn: Turn) -> str:
+    """Say which services keep the host from releasing the turn, and what to do on that host."""
+    verb = "has" if len(turn.failed) == 1 else "have"
+    return (
+        f"{', '.join(turn.failed)} worked before the reboot, but {verb} not come back. The next"
+        " host reboots after the repair. To continue without a repair, run"
+        f" `raftctl reboot --continue` on {turn.node}"
+    )
 
 
 def is_overdue(turn: Turn, now_ms: int) -> bool:

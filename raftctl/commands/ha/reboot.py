@@ -39,6 +39,7 @@ enable the timer on every host: systemctl enable --now {TIMER}"""
     raftctl reboot
     raftctl reboot --when-needed --window 02:00-05:00
     raftctl reboot --status
+    raftctl reboot --continue
     """,
 )
 @click.option("--when-needed", is_flag=True, help="Reboot only if /run/reboot-required exists.")
@@ -64,6 +65,12 @@ enable the timer on every host: systemctl enable --now {TIMER}"""
     help="Reboot although that interrupts services whose data is on this host's own disks.",
 )
 @click.option(
+    "--continue",
+    "continues",
+    is_flag=True,
+    help="Let the next host reboot although a service or health check fails on this host.",
+)
+@click.option(
     "--status", "shows", is_flag=True, help="Show which host's turn it is, without rebooting."
 )
 @click.pass_context
@@ -74,6 +81,7 @@ def reboot(
     wait: int | None,
     *,
     accept_outage: bool,
+    continues: bool,
     shows: bool,
 ) -> None:
     """Reboot this host safely, as part of a rolling reboot.
@@ -90,9 +98,10 @@ def reboot(
     a service on this host is in maintenance mode or has no working standby, and while this host has
     the only current copy of a replicated disk.
 
-    The next host gets its turn when this node has caught up and all health checks in
-    /etc/raftd/healthy.d succeed. If that takes more than 30 minutes, `raftctl reboot` fails on the
-    other hosts, and `raftctl status` reports the problem.
+    The next host gets its turn when this node has caught up, the enabled services that were active
+    before the reboot have been active for 20 seconds, and all health checks in /etc/raftd/healthy.d
+    succeed. If that takes more than 30 minutes, `raftctl reboot` fails on the other hosts, and
+    `raftctl status` reports the problem. --continue ends the wait, and does not reboot.
     """
     session = ctx.ensure_object(CommandSession)
     if shows:
@@ -100,8 +109,10 @@ def reboot(
         return
     if hours is not None and not when_needed:
         raise click.UsageError("--window requires --when-needed.")
+    if continues and (when_needed or accept_outage):
+        raise click.UsageError("--continue does not reboot, so it takes no options for a reboot.")
     host = RebootHost()
-    _check(host, when_needed=when_needed)
+    _check(host, needs_timer=not (when_needed or continues))
     say = partial(print_event, session)
     drain = partial(run_drain, session, for_reboot=True)
     on_local_data = OnLocalData.REPORT if when_needed else OnLocalData.REFUSE
@@ -111,18 +122,19 @@ def reboot(
     why_not = partial(_why_not, host, hours) if when_needed else lambda: None
     if wait is None and when_needed:
         wait = 0
-    reason = wait_for_turn(host, partial(steps.next, why_not), say, wait)
+    step = steps.resume if continues else partial(steps.next, why_not)
+    reason = wait_for_turn(host, step, say, wait)
     if reason is not None and not when_needed:
         raise Failure(f"refused: {reason}", ExitCode.REFUSED)
     if reason is not None:
         say("waits", reason)
 
 
-def _check(host: RebootHost, *, when_needed: bool) -> None:
+def _check(host: RebootHost, *, needs_timer: bool) -> None:
     if os.geteuid() != 0:
         message = "not permitted: only root can reboot this host; use sudo"
         raise Failure(message, ExitCode.NOT_PERMITTED)
-    if not when_needed and not host.is_timer_enabled():
+    if needs_timer and not host.is_timer_enabled():
         message = f"refused: {TIMER} is disabled, so no other host could reboot after this one"
         raise Failure(f"{message}: run `systemctl enable --now {TIMER}`", ExitCode.REFUSED)
 
@@ -173,7 +185,8 @@ def _show(session: CommandSession) -> None:
     status: Status = fetch_status(session)  # type: ignore[assignment]
     if session.json:
         found = None if turn is None else {"node": turn.node, "since_ms": turn.since_ms}
-        session.printer.json({"turn": found})
+        failed = [] if turn is None else list(turn.failed)
+        session.printer.json({"turn": found} | ({"failed_services": failed} if failed else {}))
     elif turn is None:
         session.printer.lines(["no reboot is in progress"])
     else:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 
 from msgspec.structs import replace
@@ -72,7 +73,10 @@ def _outdated_bundle(workloads: Workloads) -> Iterator[Finding]:
 def _reboot_turn(workloads: Workloads, status: ClusterStatus, now_ms: int) -> Iterator[Finding]:
     turn = workloads.turn
     members = {member.name for member in status.members}
-    if turn and turn.node in members and reboots.is_overdue(turn, now_ms):
+    if turn and turn.node in members and turn.failed:
+        command = shlex.join(["systemctl", "status", "--", *turn.failed])
+        yield finding("reboot-stuck", turn.node, reboots.describe_failed(turn), command, turn.node)
+    elif turn and turn.node in members and reboots.is_overdue(turn, now_ms):
         age = duration(now_ms - turn.since_ms)
         cause = f"the host has held the reboot turn for {age}, so no other host can reboot"
         yield finding("reboot-stuck", turn.node, cause, "journalctl -e -u raftd-reboot", turn.node)

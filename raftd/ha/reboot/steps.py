@@ -13,15 +13,15 @@ from typing import TYPE_CHECKING
 
 from raftd.client import calls
 from raftd.ha.base.exit_codes import ExitCode
-from raftd.ha.base.failure import Failure
+from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.cluster import findings
 from raftd.ha.cluster.session import Session, fetch_status
 from raftd.ha.cluster.survey import do, why_needed
-from raftd.ha.reboot import comeback, turns, work
+from raftd.ha.reboot import comeback, host_services, turns, work
 from raftd.ha.reboot.this_host import CHECKS, Postponed, RebootHost
 from raftd.workloads.finding_codes import Effect
 from raftd.workloads.keys import BLOCKED_REBOOTS
-from raftd.workloads.reboots import Turn, is_overdue
+from raftd.workloads.reboots import NO_BOOT, Turn, is_overdue
 
 if TYPE_CHECKING:
     from raftd.ha.cluster.responses import Status
@@ -62,8 +62,7 @@ class Steps:
         """Perform the next step that is due on this host. Raises Postponed, Failure.
 
         `why_not` returns why this host should not reboot now, or None."""
-        if not self._host.try_lock():
-            raise Postponed("another `raftctl reboot` is running on this host")
+        self._lock()
         turn = turns.read(self._session)
         status = self._status()
         name = status["node"]
@@ -93,11 +92,35 @@ class Steps:
             self._host.allow_installing()
             raise
 
+    def resume(self) -> None:
+        """Release this host's turn after its reboot, even if its services or health checks fail.
+
+        Raises Postponed, Failure."""
+        self._lock()
+        turn = turns.read(self._session)
+        status = self._status()
+        ours, theirs = _ours_and_theirs(turn, status)
+        if theirs is not None:
+            refuse(f"refused: run this command on {theirs.node}, which has the turn to reboot")
+        if ours is None:
+            self._say("continues", "no reboot is in progress")
+            return
+        if ours.boot in {self._host.boot_id(), NO_BOOT}:
+            refuse(f"refused: {ours.node} has the turn, but has not rebooted since it took it")
+        wait_until_none(self._session, self._host, problem)
+        self._release(ours)
+        self._say("continues", f"{ours.node} has released its turn: the next host may reboot")
+
+    def _lock(self) -> None:
+        if not self._host.try_lock():
+            raise Postponed("another `raftctl reboot` is running on this host")
+
     def _finish(self, turn: Turn) -> None:
         """Check this host's health after its reboot, and release the turn.
 
         The node has already caught up, because it was able to read the turn."""
         wait_until_none(self._session, self._host, problem)
+        host_services.wait(self._session, self._host, turn)
         if (failure := self._host.failing_check()) is not None:
             message = f"{failure}: no other host may reboot until all checks in {CHECKS} pass"
             raise Failure(message, ExitCode.FAILED)
@@ -132,6 +155,7 @@ class Steps:
             self._check_idle(turn.node)
             self._drain()
             self._check_idle(turn.node)  # a job may have begun, or a standby failed
+            host_services.record(self._session, self._host, turn)
             self._say("reboots", f"rebooting {turn.node}")
             may_be_stopping = True
             self._host.reboot()

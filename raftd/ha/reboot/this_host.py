@@ -11,6 +11,7 @@ import signal
 import subprocess
 import sys
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -19,6 +20,9 @@ from raftd.ha.base import programs
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.programs import ProgramFailed
+from raftd.ha.local.files import Files
+from raftd.ha.systemd import unit as systemd_unit
+from raftd.ha.systemd.unit import Unit
 
 CHECKS = Path("/etc/raftd/healthy.d")
 TIMER = "raftd-reboot.timer"
@@ -88,6 +92,16 @@ class RebootHost:
         """Return `systemctl show` output for services that are starting, running or stopping."""
         states, names = "activating,running,deactivating", "Id,InvocationID,ExecCondition"
         return _show(f"--state={states}", f"--property={names}", "*.service")
+
+    def units(self, names: Sequence[str]) -> list[Unit]:
+        """Return the state of these units. A pattern stands for the loaded units that match it."""
+        _, *options = systemd_unit.show(*names)
+        return systemd_unit.read(_show(*options)) if names else []
+
+    def elected_units(self) -> set[str]:
+        """Return the units of this host's sets."""
+        sets = Files("").other_sets().values()
+        return {member.name for members in sets for member in members}
 
     def _open(self, path: Path) -> int:
         if path not in self._files:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from raftd.client.protocol import KV
@@ -58,6 +59,18 @@ def keep_drained(session: Session, node: str) -> None:
         raise Failure(f"{message}: repeat the command", ExitCode.REFUSED)
 
 
+def update(session: Session, turn: Turn, change: Callable[[Turn], Turn]) -> Turn | None:
+    """Change a turn, keeping concurrent changes such as a drain. Return the changed turn, or None
+    if the turn has ended. Raises Failure."""
+    while True:
+        latest = read(session)
+        if latest is None or (latest.node, latest.boot) != (turn.node, turn.boot):
+            return None
+        changed = change(latest)
+        if changed == latest or take(session, latest, changed):
+            return changed
+
+
 def release(session: Session, turn: Turn) -> None:
     """Release the turn, unless it has changed since it was read. Raises Failure."""
     _change(session, turn.revision, {"delete": _KEY})
@@ -92,6 +105,8 @@ def _state(turn: Turn, status: Status) -> str:
         return "it does not respond"
     if problem := holder.get("problem"):
         return problem
+    if turn.failed:
+        return reboots.describe_failed(turn)
     return "its node is healthy; run `journalctl -u raftd-reboot` on that host"
 
 

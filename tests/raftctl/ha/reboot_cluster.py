@@ -13,6 +13,7 @@ import pytest
 from raftctl.commands.ha import reboot
 from raftd.ha.base.failure import Failure
 from raftd.ha.reboot.this_host import RebootHost
+from raftd.ha.systemd.unit import Unit
 from tests.support import canned
 from tests.support.fake_daemon import InProcessDaemon
 
@@ -39,6 +40,7 @@ class Cluster(RebootHost):
         self.installing = False
         self.inhibiting = []
         self.services = ""
+        self.loaded: dict[str, Unit] = {}
         self.alone = True
         self.check: str | None = None
         self.reboots = True
@@ -123,6 +125,16 @@ class Cluster(RebootHost):
 
     def busy_services(self):
         return self.services
+
+    def units(self, names):
+        if names == ["*.service"]:
+            return [unit for name, unit in self.loaded.items() if name.endswith(".service")]
+        return [
+            self.loaded.get(name, Unit("inactive", id=name, load="not-found")) for name in names
+        ]
+
+    def elected_units(self):
+        return {"elected.service"}
 
     def is_timer_enabled(self) -> bool:
         return self.enabled

@@ -6,10 +6,10 @@ import os
 import pytest
 import trio
 
+from raftd import job_host
 from raftd.api.api import Api
 from raftd.api.base.access import DAEMON, Caller
 from raftd.errors import NotPermitted
-from raftd.ha.jobs import losses
 from raftd.state_machine.kv.locks import key_of
 from raftd.workloads import keys, reboots
 from raftd.workloads.keys import SERVICES
@@ -68,7 +68,7 @@ async def test_each_record_of_a_job_has_its_finding(autojump_clock, tmp_path):
                 f"raftd/jobs/{job}", json.dumps({"run": job, "every_ms": 10**6} | fields)
             )
 
-        gone = losses.this_process().replace(f":{os.getpid()}", f":{2**22 + 1}")
+        gone = job_host.identify(str(2**22 + 1))
         await record(
             "n1", "fine", result="success", started_ms=int((NOON + trio.current_time()) * 1000)
         )
@@ -81,7 +81,7 @@ async def test_each_record_of_a_job_has_its_finding(autojump_clock, tmp_path):
         now_ms = int((NOON + trio.current_time()) * 1000)
         for job, overdue_ms in (("weekdays", 4 * 10**6), ("strict", 10**6 + 1)):
             await record("n1", job, result="success", started_ms=now_ms, overdue_ms=overdue_ms)
-        await record("n1", "runs", process=losses.this_process())
+        await record("n1", "runs", process=job_host.identify(str(os.getpid())), tracked=True)
         await record("n1", "killed", process=gone)
         await record("n2", "it's rebooted", boot="a")
         await cluster["n2"].put(f"{keys.BOOTS}n2", "b")
@@ -111,6 +111,16 @@ async def test_each_record_of_a_job_has_its_finding(autojump_clock, tmp_path):
         seen = await found(cluster["n1"])
         assert seen.keys() >= {("job-lost", "silent"), ("job-overdue", "fine")}
         assert ("job-overdue", "weekdays") not in seen
+        assert "has not finished, so no other run can start" in seen["job-overdue", "runs"].cause
+
+
+async def test_a_service_that_has_not_come_back_is_reported_immediately(autojump_clock, tmp_path):
+    async with running(tmp_path) as cluster:
+        turn = {"node": "n2", "boot": "a", "drained": False, "failed": ["a b.service"]}
+        await cluster["n1"].put(keys.REBOOT, json.dumps(turn))
+        await trio.sleep(1)
+        stuck = (await found(cluster["n1"]))["reboot-stuck", "n2"]
+        assert stuck.command == "systemctl status -- 'a b.service'"
 
 
 async def test_a_stuck_reboot_blocks_the_others(autojump_clock, tmp_path):
