@@ -42,6 +42,12 @@ def section_of(page, heading):
     return section
 
 
+def subsection_of(page, heading):
+    """Return the only third-level section of `page` that begins with `heading`."""
+    (section,) = (each for each in page.read_text().split("\n### ") if each.startswith(heading))
+    return section.partition("\n## ")[0]
+
+
 def recipe(heading):
     return section_of(DOCS / "install/recipes.md", heading)
 

@@ -10,7 +10,7 @@ import pytest
 from tests.hosts.package import debian
 from tests.hosts.package.hosts import ADDRESSES, Hosts, set_address
 from tests.hosts.package.machine import Machine
-from tests.hosts.package.pages import DOCS, follow, recipe
+from tests.hosts.package.pages import DOCS, follow, recipe, subsection_of
 
 pytestmark = pytest.mark.long
 
@@ -20,7 +20,8 @@ PATIENCE = 240
 
 @pytest.fixture
 def hosts(system, shared, tmp_path):
-    tree = debian.system(system.name.partition("-")[0], "patroni", "postgresql", "python3-etcd")
+    packages = ("patroni", "postgresql", "python3-etcd", "curl")
+    tree = debian.system(system.name.partition("-")[0], *packages)
     with Hosts.boot(tree, shared, tmp_path) as hosts:
         for host in hosts.values():
             host.sh("cp /shared/raftd.deb /root/raftd_0.deb")
@@ -44,6 +45,27 @@ def test_a_database_that_is_set_up_by_the_manual_survives_its_primary(hosts):
     other.until(f"{psql} 'INSERT INTO notes VALUES (2)'", PATIENCE)
     hosts.power_on(primary)
     has(hosts[primary], 2)
+
+
+def test_the_primary_is_dumped_and_a_lagging_replica_is_not_healthy(hosts):
+    check, psql = "/etc/raftd/healthy.d/patroni", "runuser -u postgres -- psql -Atc"
+    for host in hosts.values():
+        host.until(check, PATIENCE)
+    primary = hosts[hosts["node1"].sh("raftctl kv get /service/main/leader")]
+    replicas = [host for host in hosts.values() if host is not primary]
+    primary.sh(f"{psql} 'CREATE TABLE notes AS SELECT 1'")
+
+    follow(subsection_of(DOCS / "ha/jobs.md", "Dump the database on Patroni"), hosts)
+    for host in (*replicas, primary):
+        host.sh("systemctl start pg-dump")
+    assert primary.sh("raftctl jobs pg-dump -o json | wc -l") == "1"
+    assert "notes" in primary.sh("cat /var/backups/postgresql/all.sql")
+
+    replicas[0].sh(f"{psql} 'SELECT pg_wal_replay_pause()'")
+    primary.sh(f"{psql} 'INSERT INTO notes SELECT generate_series(1, 500000)'")
+    replicas[0].until(f"! {check}", PATIENCE)
+    replicas[0].sh(f"{psql} 'SELECT pg_wal_replay_resume()'")
+    replicas[0].until(check, PATIENCE)
 
 
 def test_the_primary_outlives_all_original_nodes(hosts, installed, shared, tmp_path):

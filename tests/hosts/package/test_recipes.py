@@ -18,7 +18,7 @@ from tests.hosts.package import debian
 from tests.hosts.package.ansible import PACKAGES
 from tests.hosts.package.elected import moves_from
 from tests.hosts.package.hosts import ADDRESSES, CLIENT, Hosts
-from tests.hosts.package.pages import DOCS, follow, recipe
+from tests.hosts.package.pages import DOCS, follow, recipe, subsection_of
 
 pytestmark = pytest.mark.long
 
@@ -48,6 +48,30 @@ def test_the_service_of_the_getting_started_tutorial_moves_and_fails_over(system
         assert hosts["node3"].until(fetch) == "node2"
         hosts.power_off("node2")
         assert hosts["node3"].until(fetch) in {"node1", "node3"}
+
+
+def test_the_dump_of_an_elected_service_runs_on_its_holder(system, shared, tmp_path):
+    tree = debian.system(system.name.partition("-")[0], "nginx-light", "curl")
+    with Hosts.boot(tree, shared, tmp_path) as hosts:
+        for host in hosts.values():
+            host.sh("dpkg -i /shared/raftd.deb")
+        tutorial = (DOCS / "tutorials/getting-started.md").read_text()
+        follow(tutorial, hosts, "; hostname() { echo $NODE; }")
+        first = hosts["node1"]
+        naive = "[Unit]\nAfter=nginx.service\n[Service]\nExecStart=true\n"
+        first.write("/etc/systemd/system/naive.service", naive)
+        refused = first.run("raftctl", "once", "--install", "naive", "--every", "1d", check=False)
+        assert (refused.returncode, "PartOf=nginx.service" in refused.stderr) == (6, True)
+
+        follow(subsection_of(DOCS / "ha/jobs.md", "Dump the data of an elected"), hosts)
+        for holder in ("node1", "node2"):
+            first.until(f"raftctl units move nginx {holder}")
+            hosts[holder].until("systemctl is-active dump.timer")
+            for host in hosts.values():
+                host.sh("systemctl start dump")
+        runs = first.sh("raftctl jobs dump -o json").splitlines()
+        assert [json.loads(run)["node"] for run in runs] == ["node2", "node1"]
+        first.until("raftctl status --check")
 
 
 def test_two_servers_fail_over_with_a_third_host_that_only_votes(hosts):
