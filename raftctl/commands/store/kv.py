@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from functools import partial
 from types import MappingProxyType
@@ -241,10 +242,17 @@ def delete(session: CommandSession, key: str, prefix: bool, force: bool, base64:
 
 def protect_locks(session: CommandSession, operations: list[dict[str, Any]]) -> None:
     """Raise Failure if one of these operations of a transaction would break a lock."""
-    if any("delete" in operation or "txn" in operation for operation in operations):
+    if any(map(_may_break_a_lock, operations)):
         from raftctl.commands.store import kv_deleting  # noqa: PLC0415 - it takes long to load
 
         kv_deleting.protect_locks(session, operations)
+
+
+def _may_break_a_lock(operation: dict[str, Any]) -> bool:
+    if "delete" not in operation:
+        return "txn" in operation
+    key = encoding.from_wire(operation["delete"])
+    return "prefix" in operation or re.search(rb"/[0-9a-f]+\Z", key) is not None
 
 
 def _delete_all(session: CommandSession, prefix: bytes, *, force: bool) -> None:

@@ -44,13 +44,12 @@ def wait(session: Session, host: RebootHost, turn: Turn) -> None:
     end_s = host.monotonic() + STABLE_S + session.seconds
     while True:
         pending = _pending(host, turn.services)
-        if not pending or Comeback.FAILED in pending.values() or host.monotonic() >= end_s:
+        is_decided = all(state is Comeback.FAILED for state in pending.values())
+        if is_decided or host.monotonic() >= end_s:
             break
         host.sleep(_PAUSE_S)
 
-    is_late = host.monotonic() >= end_s
-    bad = {Comeback.FAILED, Comeback.RESTARTING} if is_late else {Comeback.FAILED}
-    failed = tuple(name for name, state in pending.items() if state in bad)
+    failed = tuple(name for name, state in pending.items() if state is not Comeback.STARTING)
     if failed != turn.failed:
         turns.update(session, turn, lambda latest: latest._replace(failed=failed))
     if failed:

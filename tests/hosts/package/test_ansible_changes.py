@@ -183,11 +183,19 @@ def test_a_rolling_reboot_keeps_the_quorum_and_stops_at_an_unhealthy_host(site):
     assert "drain" in second.sh("raftctl units show nginx | grep '^Last move'")
 
     first.sh("rm /etc/raftd/healthy.d/app")
+    service = "[Service]\nExecStartPre=test ! -e /var/bad-update\nExecStart=sleep infinity\n"
+    second.write("/etc/systemd/system/db.service", f"{service}[Install]\nWantedBy=default.target")
+    second.sh("systemctl enable --now db; touch /var/bad-update")
+    failure = site.run(playbook="reboot.yml", fails=True, health_wait_seconds=30)
+    assert "db.service worked before the reboot" in failure.output
+    assert not third.has_rebooted()
+
+    second.sh("raftctl reboot --continue")
     with ThreadPoolExecutor() as pool:
         running = pool.submit(site.run, playbook="reboot.yml")
         while not running.done():
             first.sh("raftctl --timeout=10 kv put a b || test $? = 9")
-    assert running.result().changed_by("Reboot]") == ["node2", "node3"]
+    assert running.result().changed_by("Reboot]") == ["node3"]
     assert second.has_rebooted()
     assert third.has_rebooted()
     assert first.sh("raftctl reboot --status") == "no reboot is in progress"

@@ -36,6 +36,15 @@ def result(machine: Machine) -> str:
     return machine.show("backup", "Result")
 
 
+def is_skipped(machine: Machine) -> bool:
+    """systemd unloads a skipped service without a timer, and then reports it as successful."""
+    before = machine.journal("--output=cat").count("is not due")
+    return (
+        result(machine) == "success"
+        and machine.journal("--output=cat").count("is not due") > before
+    )
+
+
 def test_a_timer_on_three_hosts_runs_its_service_on_one(three_hosts: Hosts) -> None:
     for machine in three_hosts.values():
         install(machine)
@@ -47,13 +56,13 @@ def test_a_timer_on_three_hosts_runs_its_service_on_one(three_hosts: Hosts) -> N
     assert len(ran) == 1
     run = json.loads(three_hosts["node1"].until("raftctl jobs backup -o json | grep result"))
     assert (run["node"], run["result"]) == (ran[0], "status 3")
-    assert {result(each) for each in three_hosts.values()} == {"exec-condition"}
+    assert all(map(is_skipped, three_hosts.values()))
 
     retired, other = (each for node, each in three_hosts.items() if node not in ran)
     assert retired.run("raftctl", "once", "--uninstall", "backup").stderr == ""
     assert json.loads(other.sh("raftctl -o json kv get raftd/jobs/backup"))["lease"]
     assert json.loads(other.sh("raftctl -o json jobs backup")) == run
-    assert result(other) == "exec-condition"
+    assert is_skipped(other)
 
     first, *others = three_hosts
     install(three_hosts[first], timeout_s=2)
@@ -69,7 +78,7 @@ def test_a_job_fails_instead_of_being_skipped_if_raftctl_cannot_run(host: Machin
     host.until("raftctl kv put a b")
     install(host)
     assert result(host) == "exit-code"
-    assert result(host) == "success", "it is skipped"
+    assert is_skipped(host)
     file = "/etc/systemd/system/backup.service.d/raftd-once.conf"
     host.sh(f"sed -i 's/ --every/ --evry/' {file}; systemctl daemon-reload")
     assert result(host) == "exit-code"
@@ -112,7 +121,7 @@ def test_an_extra_run_of_a_service_leaves_the_regular_run_to_its_timer(host: Mac
     host.sh("raftctl jobs backup --rerun; systemctl start backup.timer")
     regular = wait_for_runs(4)
     assert "extra" not in regular
-    assert result(host) == "exec-condition", "the regular run has ended the permit"
+    assert is_skipped(host), "the regular run has ended the permit"
 
     assert "`systemctl start backup.service`" in host.sh("raftctl jobs backup --rerun")
     host.run("systemctl", "start", "backup", check=False)

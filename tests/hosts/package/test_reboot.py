@@ -7,6 +7,8 @@ from collections.abc import Set as AbstractSet
 from concurrent.futures import ThreadPoolExecutor
 from typing import Self
 
+import pytest
+
 from tests.hosts.package.findings import no_false_alarms
 from tests.hosts.package.hosts import Hosts
 from tests.hosts.package.machine import DEADLINE_S
@@ -83,3 +85,39 @@ def check_that_the_others_wait(hosts: Hosts, node: str, waiting: set[str]) -> No
         assert (late.returncode, f"{node} has had the turn" in late.stderr) == (6, True), late
     assert whose_turn(hosts, {*hosts, None}) == node
     machine.run("rm", "/var/broken")
+
+
+_RUNS_UNTIL_THE_UPDATE = "ExecStart=sh -c 'test -e /var/updated && exit %d; exec sleep infinity'"
+_SERVICES = {
+    "fails": _RUNS_UNTIL_THE_UPDATE % 1,
+    "loops": "ExecStart=sh -c 'test -e /var/updated || exec sleep infinity; sleep 8; exit 1'\n"
+    "Restart=always",
+    "dependent": "ExecStart=sleep infinity\n[Unit]\nRequires=setup.service\nAfter=setup.service",
+    "setup": "Type=oneshot\nRemainAfterExit=yes\nExecStart=test ! -e /var/updated",
+    "exits": _RUNS_UNTIL_THE_UPDATE % 0,
+    "unmet": "ExecStart=sleep infinity\n[Unit]\nConditionPathExists=!/var/updated",
+    "skipped": "ExecStart=sleep infinity\nExecCondition=test ! -e /var/updated",
+    "disabled": "ExecStart=sleep infinity",
+    "removed": "ExecStart=sleep infinity",
+}
+
+
+@pytest.mark.long
+def test_a_rolling_reboot_stops_at_a_host_whose_services_do_not_come_back(three_hosts):
+    first, second, _ = three_hosts.values()
+    for name, settings in _SERVICES.items():
+        text = f"[Install]\nWantedBy=multi-user.target\n[Service]\n{settings}\n"
+        first.write(f"/etc/systemd/system/{name}.service", text)
+    # This service changes the others after they have been recorded, during the shutdown.
+    changes = "systemctl --no-reload disable disabled; rm /etc/systemd/system/removed.service"
+    first.sh(f"systemd-run --remain-after-exit -p \"ExecStop=sh -c '{changes}'\" true")
+    first.sh(f"systemctl enable --now {' '.join(_SERVICES)} raftd-reboot.timer")
+    first.sh("touch /var/updated; systemd-run raftctl reboot")
+    first.wait_for_reboot()
+
+    failed = "dependent.service, fails.service, loops.service"
+    second.until(f"raftctl reboot --status | grep ': {failed} worked before'", 3 * DEADLINE_S)
+    assert "reboot-stuck" in second.run("raftctl", "doctor", check=False).stdout
+    first.sh("raftctl reboot --continue")
+    assert second.sh("raftctl reboot --status") == "no reboot is in progress"
+    second.until("raftctl status --check")

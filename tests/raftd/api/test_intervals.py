@@ -259,9 +259,9 @@ async def test_only_a_physical_compaction_erases_the_history(
     autojump_clock, tmp_path, was_compacted
 ):
     async with following(tmp_path) as (api, _):
-        await api.intervals.put(b"kept", b"current", **REMOTE)
         await api.intervals.put(b"k", b"secret", **REMOTE)
-        revision = (await api.store.delete(b"k", **ROOT)).revision
+        await api.store.delete(b"k", **ROOT)
+        revision = (await api.intervals.put(b"kept", b"current", **REMOTE)).revision
         await api.intervals.compact(revision if was_compacted else revision - 1, **REMOTE)
         assert b"secret" in await values_in_history(api)
         with pytest.raises(errors.Refused) if was_compacted else nullcontext():
