@@ -83,7 +83,7 @@ def test_the_thread_that_kills_the_command_cannot_block(node, tmp_path):
         message = "raftctl: sh was stopped: the lock was lost: test\n"
         code, _, errors = result(run)
     assert code == ExitCode.LOCK_LOST
-    assert [x for x in errors.splitlines(keepends=True) if "still hold" not in x] == [message]
+    assert errors == message
     threads = [each.read_text() for each in tmp_path.glob("calls.*")]
     (guard,) = [each for each in threads if f"kill({command}, SIGKILL)" in each]
     assert "connect(" in guard

@@ -152,12 +152,13 @@ def revert(session: CommandSession, key: str, revision: int, base64: bool) -> No
 def trim(session: CommandSession, revision: int | None) -> None:
     """Erase the history of all keys, up to REVISION or up to now.
 
-    Use this command after you have deleted or replaced a secret. Earlier values are then in no new
-    backup, and cannot be read or reverted to. The current values are kept. The command also erases
-    the earlier runs of jobs, and the events that `raftctl events` and `raftctl explain` show.
+    Use this command after you have deleted or replaced a secret. Earlier values can then no longer
+    be read or reverted to, and are in no later snapshot. The current values are kept. The command
+    also erases the earlier runs of jobs, and what `raftctl events` and `raftctl explain` show.
 
-    Existing backups, and each node's Raft log and snapshots, keep the erased values until they are
-    replaced. The command requires root. If it is interrupted, run it again.
+    Existing backups, and each node's Raft log and existing snapshots, keep the erased values. So
+    does a backup with --newest, until the node takes a snapshot. The command requires root. If it
+    is interrupted, run it again.
     """
     parameters = {"revision": revision, "timeout_ms": session.timeout_ms}
     session.timeout = session.timeout or _TRIM_TIMEOUT_S

@@ -68,7 +68,7 @@ def run_locked(lock: AsyncLock, files: Sequence[int], command: Sequence[str]) ->
             raise
         os.close(file)
         with descendants.reaped():
-            _wait_for_others(probe, command[0])
+            _wait_for_others(probe, command[0], guard)
             reason = guard.reason
             while reason is not None and descendants.pids():
                 time.sleep(_PAUSE_S)
@@ -78,7 +78,7 @@ def run_locked(lock: AsyncLock, files: Sequence[int], command: Sequence[str]) ->
     return status
 
 
-def _wait_for_others(probe: int, command: str) -> None:
+def _wait_for_others(probe: int, command: str, guard: _Guard) -> None:
     """Wait until all processes that inherited the lock from the command have exited."""
     end = time.monotonic() + _EXIT_TIMEOUT_S
     while time.monotonic() < end:
@@ -86,9 +86,10 @@ def _wait_for_others(probe: int, command: str) -> None:
             fcntl.flock(probe, fcntl.LOCK_EX | fcntl.LOCK_NB)
             return
         time.sleep(_PAUSE_S)
-    message = f"{command} has exited, but processes that it started still hold the lock"
-    with suppress(OSError):
-        print(f"raftctl: {message}", file=sys.stderr)
+    if guard.reason is None:
+        message = f"{command} has exited, but processes that it started still hold the lock"
+        with suppress(OSError):
+            print(f"raftctl: {message}", file=sys.stderr)
     fcntl.flock(probe, fcntl.LOCK_EX)
 
 

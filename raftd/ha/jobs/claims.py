@@ -162,8 +162,12 @@ class Job:
             decision = _decide(run._replace(started_ms=now_ms), last, start, retries, at_ms)
             if isinstance(decision, Skip):
                 return decision
-            if yields_if_drained and not start.is_extra(last) and _is_drained(known.status):
-                raise _Drained
+            if not start.is_extra(last) and _is_drained(known.status):
+                # systemd fires again when a long run ends, just as `drain --strict` succeeds.
+                if last is not None and periods.was_running_at(last, start.cause.firing):
+                    return Skip(last)
+                if yields_if_drained:
+                    raise _Drained
             if self._replace(last, decision):
                 return None
 

@@ -44,6 +44,13 @@ def served_until(run: Run, ended_ms: int) -> Run:
     return run._replace(next_ms=run.next_ms + served * interval_ms)
 
 
+def was_running_at(last: Run, firing: Firing | None) -> bool:
+    """Return whether the last run, of an earlier period, lasted beyond the scheduled time."""
+    if firing is None or last.ended_ms is None:
+        return False
+    return max(last.started_ms, last.period_began_ms) < firing.scheduled_ms <= last.ended_ms
+
+
 def _scheduled(run: Run, last: Run, at_ms: int, firing: Firing) -> int | None:
     """Return when the period of a calendar timer's run begins, or None if the run is not due."""
     scheduled_ms = firing.scheduled_ms

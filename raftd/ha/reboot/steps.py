@@ -96,10 +96,7 @@ class Steps:
         """Release this host's turn after its reboot, even if its services or health checks fail.
 
         Raises Postponed, Failure."""
-        self._lock()
-        turn = turns.read(self._session)
-        status = self._status()
-        ours, theirs = _ours_and_theirs(turn, status)
+        ours, theirs = _ours_and_theirs(turns.read(self._session), self._status())
         if theirs is not None:
             refuse(f"refused: run this command on {theirs.node}, which has the turn to reboot")
         if ours is None:
@@ -107,6 +104,7 @@ class Steps:
             return
         if ours.boot in {self._host.boot_id(), NO_BOOT}:
             refuse(f"refused: {ours.node} has the turn, but has not rebooted since it took it")
+        self._lock()  # only now, because a command that waits for the turn keeps the lock
         wait_until_none(self._session, self._host, problem)
         self._release(ours)
         self._say("continues", f"{ours.node} has released its turn: the next host may reboot")

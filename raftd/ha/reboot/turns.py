@@ -107,6 +107,8 @@ def _state(turn: Turn, status: Status) -> str:
         return problem
     if turn.failed:
         return reboots.describe_failed(turn)
+    if turn.services:
+        return "its node is healthy, but its services are not confirmed yet"
     return "its node is healthy; run `journalctl -u raftd-reboot` on that host"
 
 

@@ -7,6 +7,7 @@ and a virtual clock.
 import importlib.util
 import json
 import random
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -14,9 +15,11 @@ import pytest
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.cluster.session import Session
 from raftd.ha.jobs import permits
+from raftd.ha.jobs.claims import Skip
 from tests.compatibility.upgrade import history
 from tests.raftctl.conftest import fake_node, raftctl, surroundings
 from tests.raftctl.ha.job_store import HOUR_MS, Service, clock, store
+from tests.raftctl.ha.timer_hosts import ZERO_MS, Host, Lab
 
 __all__ = ["clock", "fake_node", "raftctl", "store", "surroundings"]
 
@@ -24,7 +27,7 @@ MINUTE_MS = 60_000
 OLD_HOST, NEW_HOSTS = "old", ("a", "b")
 OLD_FILES = (
     "raftd/workloads/jobs.py",
-    *(f"raftd/ha/jobs/{name}.py" for name in ("losses", "permits", "claims")),
+    *(f"raftd/ha/jobs/{name}.py" for name in ("losses", "permits", "timers", "claims")),
 )
 
 
@@ -38,7 +41,8 @@ def old_claims(tmp_path_factory):
         spec = importlib.util.spec_from_file_location(f"released{number}", directory / file)
         modules.append(importlib.util.module_from_spec(spec))
         spec.loader.exec_module(modules[-1])
-    jobs, losses, old_permits, claims = modules
+    jobs, losses, old_permits, timers, claims = modules
+    claims.timers = timers
     old_permits.Permits.start = old_permits.Start()
     claims.Permits = old_permits.Permits
     claims.own_service = SimpleNamespace(catch_up_schedule=lambda _: None)
@@ -129,3 +133,58 @@ def test_each_scheduled_run_happens_once(raftctl, store, old_claims, monkeypatch
         if day % 7 < days_per_week:
             night(hosts, store, rng, retries)
     assert extra_runs > 10
+
+
+class MixedLab(Lab):
+    """The hosts whose names begin with "old" run the claim code of 0.7.0."""
+
+    def use(self, monkeypatch, old_claims):
+        def first_between(_, after_ms, until_ms):
+            next_ms = self._next(self._host, after_ms)
+            return next_ms if next_ms is not None and next_ms <= until_ms else None
+
+        def systemctl(*words, **_):
+            return f"Persistent=yes\n{self._systemctl(*words)}"
+
+        self._old_claims = old_claims
+        catch_up_schedule = partial(old_claims.timers.catch_up_schedule, "backup.timer")
+        monkeypatch.setattr(old_claims, "time", self)
+        monkeypatch.setattr(old_claims.timers, "run", systemctl)
+        monkeypatch.setattr(old_claims.timers.Schedule, "first_between", first_between)
+        monkeypatch.setattr(old_claims.own_service, "catch_up_schedule", catch_up_schedule)
+
+    def _job(self):
+        job = super()._job()
+        if not self._host.name.startswith("old"):
+            return job
+        old = self._old_claims.Job(self, "backup", self._every_ms)
+        claim = old.claim
+        old.claim = lambda run: (last := claim(run)) and Skip(last)
+        return old
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_a_calendar_timer_that_worked_with_the_previous_release_keeps_working(
+    old_claims, monkeypatch, tmp_path, seed
+):
+    """The hosts are often down, so that the two releases take turns, and catch up."""
+    rng = random.Random(seed)
+    day_ms = 24 * HOUR_MS
+    days_ms = [ZERO_MS + day * day_ms for day in range(1, 41)]
+    hosts = []
+    for name in ("old1", "new1", rng.choice(["old2", "new2"])):
+        offset_ms = rng.choice([0, rng.randrange(60) * MINUTE_MS])
+        times_ms = [time_ms + offset_ms for time_ms in days_ms]
+        hosts.append(Host(name, times_ms, rng.randint(-2000, 2000)))
+    settings = {"every_ms": 20 * HOUR_MS, "delay_ms": rng.choice([0, 2 * HOUR_MS])}
+    lab = MixedLab(monkeypatch, tmp_path, rng, hosts, is_persistent=True, **settings)
+    lab.use(monkeypatch, old_claims)
+    for time_ms in days_ms:
+        for host in rng.sample(hosts, rng.randint(0, 3)):
+            lab.at(time_ms - HOUR_MS, partial(lab.crash, host))
+            lab.at(time_ms + rng.randrange(4 * HOUR_MS, 19 * HOUR_MS), partial(lab.boot, host))
+    lab.run_until(days_ms[-1] + day_ms)
+
+    runs = [start for start in lab.starts if start.outcome == "ran"]
+    assert [run.scheduled_ms - run.scheduled_ms % day_ms for run in runs] == days_ms
+    assert {run.host[:3] for run in runs} == {"old", "new"}

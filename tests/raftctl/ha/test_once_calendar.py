@@ -185,3 +185,19 @@ def test_a_start_counts_when_it_happens_if_the_schedule_cannot_be_evaluated(
 def test_the_last_scheduled_time_is_found_in_any_schedule(expression, last_h):
     last_ms = timers.Schedule((expression,)).last_between(moment_ms(-8000), moment_ms(9))
     assert last_ms == (last_h and moment_ms(last_h))
+
+
+@pytest.mark.parametrize("is_drained", [False, True])
+def test_only_a_drained_host_skips_the_start_after_a_long_run(
+    fires, raftctl, fake_node, store, monkeypatch, is_drained
+):
+    assert fires(2)
+    store.clock.ms = moment_ms(FRIDAY + 3)
+    monkeypatch.setenv("SERVICE_RESULT", "success")
+    raftctl("once", "backup", "--every", "1d", "--ended")
+    status = store.status({})
+    status["status"]["node"] = "node2"
+    status["status"]["members"][0]["drained"] = is_drained
+    fake_node.answers["GetStatus"] = status
+    assert fires(FRIDAY + 3) != is_drained
+    assert fires(MONDAY + 2)

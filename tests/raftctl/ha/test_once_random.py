@@ -80,7 +80,8 @@ def check_round(lab, began_ms, interval_ms, findings_ms):
     )
     for start in starts:
         is_late = start.at_ms > start.scheduled_ms + interval_ms // 20 or start.is_catch_up
-        is_made_up = is_late and is_merged
+        is_outdated = any(earliest_ms <= run.began_ms <= start.began_ms for run in all_runs)
+        is_made_up = (is_late and is_outdated) or (is_merged and (is_late or start.was_drained))
         assert start.outcome != "skipped" or is_made_up, "the run was skipped silently"
         assert start.outcome != "failed" or not start.was_connected
         if start.outcome == "blocked":

@@ -118,5 +118,6 @@ def test_the_administrator_can_continue(cluster, raftctl, boots):
 @pytest.mark.parametrize(("node", "reason"), [("node2", "on node2"), ("node1", "not rebooted")])
 def test_only_the_host_that_has_rebooted_can_continue(cluster, raftctl, node, reason):
     cluster.has_turn(node)
+    cluster.alone = False  # `raftctl reboot` is waiting for the turn
     done = raftctl(*CONTINUE)
     assert (done.code, reason in done.err, cluster.done) == (ExitCode.REFUSED, True, [])

@@ -137,7 +137,7 @@ class Lab:
             host.is_up = True
             host.boots += 1
             host.activated_ms = self.now_ms + host.ahead_ms
-            host.fired_ms *= self._is_persistent
+            host.fired_ms = max(host.fired_ms, ZERO_MS) if self._is_persistent else 0
             self.heal(host)
             self._arm(host)
 
