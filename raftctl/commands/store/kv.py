@@ -54,7 +54,7 @@ _base64 = click.option("--base64", is_flag=True, help="Read and print keys and v
 force_option = click.option(
     "--force",
     is_flag=True,
-    help="Also delete the keys of locks that are in use. Two holders may then work at once.",
+    help="Also delete the keys of locks that are in use. Their holders may then overlap.",
 )
 _stale = click.option(
     "--stale",

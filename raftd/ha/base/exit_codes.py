@@ -42,11 +42,11 @@ MEANINGS = {
     ExitCode.NOT_PERMITTED: "permission denied",
     ExitCode.COMPARE_FAILED: "compare failed: the key or lock was not as expected",
     ExitCode.OUTCOME_UNKNOWN: "outcome unknown: it may still take effect; check before retrying",
-    ExitCode.NOT_DUE: "once: the job has already run, on this host or another",
+    ExitCode.NOT_DUE: "once: the job has already run or is still running, on any host",
     ExitCode.LOCK_TAKEN: "lock: timed out waiting for the lock (--wait)",
     ExitCode.LOCK_LOST: "lock: the lock was lost, and the command was stopped",
     ExitCode.CANNOT_RUN: "lock, once: the command cannot be executed",
     ExitCode.NO_COMMAND: "lock, once: command not found",
     ExitCode.INTERRUPTED: "interrupted by Ctrl-C (log tail -f exits with 0)",
-    ExitCode.CANNOT_TELL: "once: cannot determine whether the job may run on this host",
+    ExitCode.CANNOT_TELL: "once: an error, or a manual start while the job is running",
 }

@@ -65,7 +65,7 @@ def _scheduled(run: Run, last: Run, at_ms: int, firing: Firing) -> int | None:
     if last.next_ms is not None:
         return _after(end_ms, scheduled_ms, run)
 
-    # The last period began with a start, which may have been delayed. So compare the starts.
+    # The last period began with a start, which may have been delayed, so the starts are compared.
     delayed_ms = min(max(at_ms, scheduled_ms), scheduled_ms + firing.delay_ms)
     return None if _after(end_ms, delayed_ms, run) is None else scheduled_ms
 

@@ -61,10 +61,13 @@ def test_the_primary_is_dumped_and_a_lagging_replica_is_not_healthy(hosts):
     assert primary.sh("raftctl jobs pg-dump -o json | wc -l") == "1"
     assert "notes" in primary.sh("cat /var/backups/postgresql/all.sql")
 
-    replicas[0].sh(f"{psql} 'SELECT pg_wal_replay_pause()'")
+    # Patroni would undo pg_wal_replay_pause().
+    query = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'"
+    replayer = replicas[0].sh(f'{psql} "{query}"')
+    replicas[0].sh(f"kill -STOP {replayer}")
     primary.sh(f"{psql} 'INSERT INTO notes SELECT generate_series(1, 500000)'")
     replicas[0].until(f"! {check}", PATIENCE)
-    replicas[0].sh(f"{psql} 'SELECT pg_wal_replay_resume()'")
+    replicas[0].sh(f"kill -CONT {replayer}")
     replicas[0].until(check, PATIENCE)
 
 

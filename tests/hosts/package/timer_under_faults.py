@@ -93,7 +93,7 @@ def judge(hosts: Hosts, faults: list[Fault], start: float, end: float) -> int:
     claims = {
         json.loads(event["value"])["run"].partition(".")[0]: event["time_ms"] / 1000
         for event in events
-        if "started_ms" not in event["value"]
+        if '"result"' not in event["value"]
     }
     written = "".join(each.sh("cat /var/log/tick || true") + "\n" for each in hosts.values())
     starts = [line.split() for line in written.splitlines() if line]
