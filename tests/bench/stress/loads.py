@@ -112,6 +112,7 @@ LOADS = {
         Socket("KV.Txn", given(then=[{"get": b"k/", "prefix": True}]), 300),
         Socket("KV.CompareAndSet", key(absent=True, value=VALUE), 100, 16, **MANY),
         Socket("KV.Delete", given(key=b"w/", prefix=True)),
+        Socket("KV.Trim", given(revision=1)),
         watchers(100),
     ],
     "watches": [watchers(1000), writer()],
