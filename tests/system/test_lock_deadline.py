@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 from contextlib import contextmanager, suppress
+from pathlib import Path
 
 import pytest
 
@@ -116,7 +117,7 @@ def test_a_lost_lock_stops_all_descendants_before_raftctl_exits(node, tmp_path):
         wait_until(lambda: pid.exists() and pid.read_text(), "the daemon runs")
         break_lock(node)
         assert result(run)[0] == ExitCode.LOCK_LOST
-    assert not os.path.exists(f"/proc/{int(pid.read_text())}")
+    assert not Path(f"/proc/{int(pid.read_text())}").exists()
     assert log.read_text() == "TERM\n"
 
 

@@ -127,7 +127,9 @@ def test_a_job_runs_once_and_services_and_jobs_are_removed(site):
     services = [{"unit": "nginx", "options": [ADDRESS]}, {"unit": "192.0.2.11/24"}]
     site.run(raftd_services=services)
     for host in site.hosts.values():
-        host.sh("systemctl is-active report.timer; systemctl start report")
+        # With an active timer, each start would be an extra run.
+        host.sh("systemctl is-active report.timer; systemctl stop report.timer")
+        host.sh("systemctl start report; systemctl start report.timer")
     runs = [node for node, host in site.hosts.items() if "today's report" in host.journal()]
     assert runs == ["node1"]
     weekly = [{"name": "report", "options": ["--every=6d"]}]
