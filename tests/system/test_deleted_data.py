@@ -46,7 +46,15 @@ def test_a_backup_rescues_every_acknowledged_write():
                 client.put(f"key{number}", value := "x" * 100_000, 2000)
                 written[f"key{number}"] = value
         assert len(written) < 100
-        raftctl(node, "--timeout", "10", "snapshot", "save", file := cluster.directory / "rescue")
+        raftctl(
+            node,
+            "--timeout",
+            "10",
+            "snapshot",
+            "save",
+            "--stale",
+            file := cluster.directory / "rescue",
+        )
         cluster.check_health()
         cluster.kill_all()
         restore_all(cluster, file)

@@ -160,13 +160,17 @@ def trim(session: CommandSession, revision: int | None) -> None:
     does a backup with --newest, until the node takes a snapshot. The command requires root. If it
     is interrupted, run it again.
     """
-    parameters = {"revision": revision, "timeout_ms": session.timeout_ms}
+    timeout = {"timeout_ms": session.timeout_ms}
+    if revision is None:
+        asked = {"prefix": encoding.wire(b"raftd/"), "limit": 1, **timeout}
+        revision = session.call(f"{KV}.Range", asked)["revision"]
+        session.close()  # The next connection has the longer timeout.
     session.timeout = session.timeout or _TRIM_TIMEOUT_S
-    trimmed = session.call(f"{KV}.Trim", parameters, changes=True)["trimmed"]
+    session.call(f"{KV}.Trim", {"revision": revision, **timeout}, changes=True)
     if session.json:
-        session.printer.json({"trimmed": trimmed})
+        session.printer.json({"trimmed": revision})
     else:
-        session.printer.lines([f"erased the history up to revision {trimmed}"])
+        session.printer.lines([f"erased the history up to revision {revision}"])
 
 
 def _reverted(session: CommandSession, revision: int, *, changed: bool) -> None:

@@ -18,17 +18,15 @@ _STEP_BYTES = 4 << 20
 _ANY_TIME_MS = 2**62
 
 
-async def trim(store: Store, revision: int | None, *, caller: Caller, timeout: float) -> int:
-    """Erase the versions that were replaced or deleted up to `revision`, by default up to now.
+async def trim(store: Store, revision: int, *, caller: Caller, timeout: float) -> None:
+    """Erase the versions that were replaced or deleted up to `revision`.
 
-    Returns that revision. `timeout` applies to each step. After CallFailed, a part of the history
-    may be erased, and the call can be repeated."""
+    `timeout` applies to each step. After CallFailed, a part of the history may be erased, and the
+    call can be repeated."""
     check(caller, Action.ADMINISTER)
     within("revision", revision, 0)
     newest = (await store.range(b"raftd/", limit=1, caller=caller, timeout=timeout)).applied_index
-    if revision is None:
-        revision = newest
-    elif revision > newest:
+    if revision > newest:
         message = f"revision {revision} does not exist yet: the newest is {newest}"
         raise Refused(message, code=Code.FUTURE_REVISION)
 
@@ -40,4 +38,3 @@ async def trim(store: Store, revision: int | None, *, caller: Caller, timeout: f
         )
         trimmed = min(extent.last, revision) if extent.count else revision
         await store.change(Trim(trimmed), caller=caller, timeout=timeout)
-    return revision

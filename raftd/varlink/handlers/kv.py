@@ -138,10 +138,10 @@ class KV:
         )
         return Later(answer, _happened)
 
-    async def trim(self, call: Call, revision: int | None, timeout_ms: int | None) -> Reply:
+    async def trim(self, call: Call, revision: int, timeout_ms: int | None) -> Reply:
         timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
-        trimmed = await trimming.trim(self._store, revision, caller=call.caller, timeout=timeout)
-        return {"trimmed": trimmed}
+        await trimming.trim(self._store, revision, caller=call.caller, timeout=timeout)
+        return {}
 
     async def watch(self, call: Call, key: bytes, prefix: bool | None, after: int | None) -> Reply:
         if call.send is None:

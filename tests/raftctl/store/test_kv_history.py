@@ -196,6 +196,7 @@ def test_revert_to_an_unavailable_value_exits_with_status_5(
 @pytest.mark.parametrize("revision", [None, 42])
 def test_trim_reports_up_to_where_the_history_is_erased(fake_node, raftctl, revision):
     words = ("kv", "trim", *([str(revision)] if revision else []))
-    fake_node.answers["Trim"] = lambda asked: {"trimmed": asked["revision"] or 58}
+    fake_node.answers.update(Trim={}, Range={"items": [], "more": False, "revision": 58})
     assert raftctl(*words).text == f"erased the history up to revision {revision or 58}\n"
     assert json.loads(raftctl(*words, "-o", "json").text) == {"trimmed": revision or 58}
+    assert fake_node.asked("Trim")[0]["revision"] == (revision or 58)

@@ -273,10 +273,10 @@ async def test_a_trim_erases_the_history_in_steps(autojump_clock, tmp_path, monk
     monkeypatch.setattr(trimming, "STEP_EVENTS", 4)
     async with following(tmp_path) as (api, node):
         puts = [await api.store.put(b"k", b"%d" % number, **ROOT) for number in range(20)]
-        assert await code_of(trimming.trim(api.store, None, **MEMBER)) == Code.NOT_PERMITTED
+        assert await code_of(trimming.trim(api.store, 1, **MEMBER)) == Code.NOT_PERMITTED
         assert await code_of(trimming.trim(api.store, 10**6, **ROOT)) == Code.FUTURE_REVISION
-        assert await trimming.trim(api.store, puts[17].revision, **ROOT) == puts[17].revision
+        await trimming.trim(api.store, puts[17].revision, **ROOT)
         assert await values_in_history(api) == {b"17", b"18", b"19"}
         assert node.applied_index >= puts[-1].revision + 4
-        await trimming.trim(api.store, None, **ROOT)
+        await trimming.trim(api.store, node.applied_index, **ROOT)
         assert await values_in_history(api) == {b"19"}

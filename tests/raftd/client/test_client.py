@@ -29,15 +29,15 @@ def asked(daemon: FakeDaemon, method: str) -> list[dict[str, Any]]:
 def test_put_get_delete(client: Client, daemon: FakeDaemon) -> None:
     daemon.answers["Put"] = WRITTEN
     daemon.answers["Get"] = {"item": item("app/mode", "blue", 7)}
-    daemon.answers["Delete"] = {"revision": 8, "deleted": 2}
+    daemon.answers["Delete"] = {"revision": 8, "deleted": 1}
     assert client.put("app/mode", "blue") == library.Written(7, existed=False)
     found = client.get("app/mode", revision=7, stale=True)
     assert found == Item("app/mode", b"blue", created=7, modified=7, version=1)
     assert found.text == "blue"
-    assert client.delete("app/", prefix=True) == library.Deleted(8, 2)
+    assert client.delete("app/mode") == library.Deleted(8, 1)
     assert asked(daemon, "Put") == [{"key": base64("app/mode"), "value": base64("blue")}]
     assert asked(daemon, "Get") == [{"key": base64("app/mode"), "revision": 7, "stale": True}]
-    assert asked(daemon, "Delete") == [{"key": base64("app/"), "prefix": True}]
+    assert asked(daemon, "Delete") == [{"key": base64("app/mode")}]
 
 
 def test_a_key_that_does_not_exist_is_none(client: Client, daemon: FakeDaemon) -> None:
@@ -89,6 +89,7 @@ def test_history_begins_with_the_newest(client: Client, daemon: FakeDaemon) -> N
 def test_a_transaction_sends_its_parts_and_returns_its_outcome(
     client: Client, daemon: FakeDaemon
 ) -> None:
+    daemon.answers["Locks"] = {"claims": []}
     daemon.answers["Txn"] = {
         "succeeded": False,
         "revision": 12,
