@@ -20,7 +20,7 @@ class Descendants:
     def __init__(self) -> None:
         self.command = 0
         self._strangers = children_of(os.getpid())
-        """Children that raftctl has inherited, such as the `tee` in `raftctl ... > >(tee log)`."""
+        """Children that raftctl has inherited, such as `tee` after the redirection >(tee log)."""
 
     @contextmanager
     def adopted(self) -> Iterator[None]:
