@@ -19,6 +19,7 @@ from raftd.journal import events
 from raftd.node.algorithm import Algorithm
 from raftd.node.backoff import Backoff
 from raftd.raft.state import LEADER
+from raftd.state_machine.state_hash import Diverged
 from raftd.storage.damage import Damage
 from raftd.storage.disk import Disk
 
@@ -54,6 +55,11 @@ class Health:
         self.wrong_state: str | None = None
         """Why this node's state cannot be trusted. While it is set, the node applies nothing and
         serves no clients."""
+        self.is_unconfirmed = False
+        """Whether the node has had corrupt files, and the other members have not confirmed its
+        state since (raftd.node.integrity). As the leader, it could pass a wrong value on."""
+        self.disputed_by: list[str] = []
+        """The members whose tables differ from the unconfirmed state, if no majority decides."""
         self.data_lost = False
         """Whether data files were deleted. The node still serves, but may be unable to send older
         entries to a follower."""
@@ -129,8 +135,13 @@ class Health:
 
     @property
     def lacks_data(self) -> bool:
-        """Whether this node may be unable to send older entries or its snapshot to a follower."""
-        return self.data_lost or self.unrepaired is not None
+        """Whether this node may be unable to send older entries or a right snapshot."""
+        return self.data_lost or self.unrepaired is not None or self.is_unconfirmed
+
+    @property
+    def may_copy_state(self) -> bool:
+        """Whether the state may take the place of the log, or become a follower's or a backup."""
+        return self.wrong_state is None and not self.disputed_by
 
     @property
     def is_quick(self) -> bool:
@@ -175,6 +186,19 @@ class Health:
             self.unrepaired = reason
             self.update()
 
+    def doubt_state(self, disputed_by: list[str]) -> None:
+        self.is_unconfirmed = True
+        self.disputed_by = disputed_by
+        self.update()
+
+    def end_doubt(self) -> None:
+        self.is_unconfirmed = False
+        self.disputed_by = []
+        self.update()
+
+    def diverged(self, error: Diverged) -> None:
+        self.distrust_state(f"{error}; run `raftctl reseed` to copy the leader's state")
+
     def distrust_state(self, reason: str) -> None:
         if self.wrong_state is None:
             self.wrong_state = reason
@@ -184,7 +208,7 @@ class Health:
     def trust_state(self) -> None:
         """Resume normal operation after the diverged state has been replaced."""
         self.wrong_state = None
-        self.update()
+        self.end_doubt()
 
     def update(self) -> None:
         """Tell the algorithm whether this node is eligible for leadership."""

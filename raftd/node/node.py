@@ -35,7 +35,7 @@ from raftd.node.admin.reports import (
     NodeReport,
     SnapshotInfo,
 )
-from raftd.node.admin.reseeding import Reseeding
+from raftd.node.admin.reseeding import Reseeded, Reseeding
 from raftd.node.admin.status import Status
 from raftd.node.admin.trimming import Trimming
 from raftd.node.admin.write_test import WriteTest
@@ -50,6 +50,7 @@ from raftd.node.events.event import Record
 from raftd.node.events.gathering import Gathering
 from raftd.node.events.recorder import Recorder
 from raftd.node.health import Health
+from raftd.node.integrity.comparison import Comparison
 from raftd.node.integrity.monitor import Integrity, OnProgress, VerificationReport
 from raftd.node.integrity.repair import Repair
 from raftd.node.keys.keyring import KeyStore
@@ -176,10 +177,11 @@ class Node:
         self.leadership = Leadership(core, self.peers, self.lag, self.leases)
         self.history = History(core, self.applier, self.snapshots)
         self.reseeding = Reseeding(core, self.peers, self.applier, self.snapshots, self.history)
-        repair = Repair(core, self.applier, self.snapshots, self.writes)
+        self._checks = Checks(core, self.peers, self.status_view)
+        comparison = Comparison(core, self.peers, self._checks, self._upkeep)
+        repair = Repair(core, self.applier, self.snapshots, self.writes, comparison)
         self.integrity = Integrity(core, repair, self.recorder)
         examination.add_source(self.integrity.facts)
-        self._checks = Checks(core, self.peers, self.status_view)
         self._trimming = Trimming(core, self.reads, self.writes, self.space)
 
         forwarding = Forwarding(core, self.applier, self.space)
@@ -196,6 +198,7 @@ class Node:
             self._events,
             self.handovers,
             self.space,
+            self._checks,
         )
         self.exchange = Exchange(core, self.peers, self.snapshots, answers)
         self._loop = Loop(
@@ -372,8 +375,8 @@ class Node:
         """Open the newest snapshot, or the state as it was after entry `at`."""
         return self.history.state(at)
 
-    async def reseed(self) -> SnapshotInfo:
-        """Replace this node's state with a copy of the leader's."""
+    async def reseed(self) -> Reseeded:
+        """Save this node's state, and replace it with a copy of the leader's."""
         return await self.reseeding.reseed()
 
     async def hand_over(self, timeout: float) -> None:

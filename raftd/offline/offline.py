@@ -22,6 +22,7 @@ from raftd.setup import failures
 from raftd.state_machine import database
 from raftd.state_machine.features import NotSupported
 from raftd.state_machine.state_hash import Diverged
+from raftd.storage import set_aside
 from raftd.storage.backup import InvalidBackup
 from raftd.storage.disk import DirectoryMismatch, RealFiles, StorageError
 from raftd.storage.errors import EXIT_STATUSES
@@ -163,7 +164,7 @@ def format_time(unix_ms: int) -> str:
 
 def timestamp() -> str:
     """Return the current UTC time in a form suitable for file names."""
-    return time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+    return set_aside.timestamp(time.time())
 
 
 def open_stopped(directory: Path) -> Stopped:

@@ -71,6 +71,9 @@ class Overlay(Files):
     def rename(self, old: Path, new: Path) -> None:
         raise _read_only(new)
 
+    def link(self, existing: Path, new: Path) -> None:
+        raise _read_only(new)
+
     def unlink(self, path: Path) -> None:
         raise _read_only(path)
 

@@ -73,14 +73,27 @@ def sync(path: Path) -> None:
 
 
 def discard(path: Path, reason: str, number: int) -> StateLost:
-    """Delete the database at `path`, which must not be used again. Return the error to raise."""
+    """Rename the database at `path`, which must not be used again. Return the error to raise.
+
+    The log may be corrupt too, and then the database has the only copy of some values. It is
+    therefore deleted only by a start that has verified the log and the snapshot."""
+    kept = discarded(path)
+    with contextlib.suppress(OSError):
+        for old, new in zip(files(path), files(kept), strict=True):
+            old.rename(new)
+            sync(path.parent)
     with contextlib.suppress(OSError):
         remove(path)
     return StateLost(
         number,
-        f"{reason}. It was deleted; the next start rebuilds it from the snapshot and the log",
+        f"{reason}. It was discarded; the next start rebuilds it from the snapshot and the log",
         str(path),
     )
+
+
+def discarded(path: Path) -> Path:
+    """Return the path to which `discard` moves the database at `path`."""
+    return path.with_name(f"{path.name}.discarded")
 
 
 class OSErrors:
@@ -88,7 +101,7 @@ class OSErrors:
 
     SQLite does not report the errno, so it is determined as far as possible: ENOSPC or EDQUOT for a
     full disk, EBUSY if another process has locked the database, EMFILE for too many open files, or
-    else EIO. If the file is corrupt or could not be synced, it is deleted, and StateLost is raised.
+    else EIO. A file that is corrupt or could not be synced is discarded, and StateLost is raised.
     `source` is the database that is being read, if that is not the one at `path`.
     """
 

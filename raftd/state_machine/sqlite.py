@@ -23,6 +23,7 @@ from raftd.state_machine.errors import (
     OSErrors,
     StateError,
     discard,
+    discarded,
     malformed_is_damage,
     remove,
 )
@@ -66,6 +67,7 @@ class SqliteState:
         self._incoming = self._path.with_name(f"{self._path.name}.new")
         for left_over in (self._incoming, directory / "scratch.db", directory / "scratch.db.new"):
             remove(left_over)
+        remove(discarded(self._path))
         self._os_errors = OSErrors(self._path)
         self._durable = durable
         self._max_checkpoint_bytes: int | None = None
@@ -344,7 +346,7 @@ class SqliteState:
         return self._tables.describe(body)
 
     def close(self) -> None:
-        """Make the state durable. If that fails, the file is deleted (StateLost)."""
+        """Make the state durable. If that fails, the file is discarded (StateLost)."""
         if self._closed:
             return
         self._closed = True

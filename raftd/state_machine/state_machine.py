@@ -19,7 +19,7 @@ import msgspec
 
 
 class StateLost(OSError):
-    """The state's file was deleted, because it is corrupt (EBADMSG) or could not be synced (EIO).
+    """The state's file was discarded, because it is corrupt (EBADMSG) or could not be synced (EIO).
 
     After a failed sync, the contents of the disk are unknown, and another sync would not report the
     error. The node must exit. Its next start rebuilds the state from the snapshot and the log.

@@ -54,6 +54,7 @@ from raftd.storage.errors import (
 from raftd.storage.files import REAL_FILES, Files, RealFiles
 from raftd.storage.opening import LastApplied, Opened, no_snapshot, open_directory
 from raftd.storage.segment import MAX_SEGMENT, MIN_SEGMENT, SECTOR
+from raftd.storage.set_aside import SetAside
 from raftd.storage.snapshots import SnapshotReader
 from raftd.storage.supply import SegmentSupply
 from raftd.storage.verification import Verification
@@ -284,6 +285,18 @@ class Disk:
         be called to delete them. Raises DiskFull, StorageFailed."""
         with self._writing, self._saving:
             return self._wal.retire(files)
+
+    def set_aside(self, unix_time: float) -> SetAside:
+        """Prepare a directory for data that will be discarded. This call accesses no file."""
+        return SetAside(self._files, self._snapshots, self.path, unix_time)
+
+    def replaceable_files(self) -> list[Path]:
+        """Return the files that a new snapshot can replace: the snapshot, and all segments but the
+        active one. This call accesses no file."""
+        files = [segment.path for segment in self._wal.segments_in_use()[:-1]]
+        if (snapshot := self.snapshot_file) is not None:
+            files += [snapshot, snapshot.with_suffix(".meta")]
+        return files
 
     def prepare_spare(self) -> None:
         """Preallocate the log's next segment. Raises DiskFull, StorageFailed."""

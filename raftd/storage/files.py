@@ -79,6 +79,10 @@ class Files(ABC):
         """Replace `new` in one step: rename(2)."""
 
     @abstractmethod
+    def link(self, existing: Path, new: Path) -> None:
+        """Give a file a second name: link(2). Raises FileExistsError."""
+
+    @abstractmethod
     def unlink(self, path: Path) -> None: ...
 
     @abstractmethod
@@ -199,6 +203,9 @@ class RealFiles(Files):
 
     def rename(self, old: Path, new: Path) -> None:
         old.rename(new)
+
+    def link(self, existing: Path, new: Path) -> None:
+        os.link(existing, new, follow_symlinks=False)
 
     def unlink(self, path: Path) -> None:
         path.unlink()

@@ -195,7 +195,7 @@ HandoverResult = Literal["yes", "no", "held"]
 
 class ReportRequest(msgspec.Struct, frozen=True, tag="report?", omit_defaults=True):
     """Ask a node for a report about itself, or for its `events`. raftd 0.1 ignores all fields,
-    0.3.0 those after `events`, and 0.6.0 `handover` and `room`."""
+    0.3.0 those after `events`, 0.6.0 `handover` and `room`, and 0.7.0 `compare`."""
 
     vitals: bool = False
     events: bool = False
@@ -208,6 +208,8 @@ class ReportRequest(msgspec.Struct, frozen=True, tag="report?", omit_defaults=Tr
     handover: Handover | None = None
     room: bool = False
     """Asks for the node's `Room` instead of its report."""
+    compare: bool = False
+    """Asks the leader to make all members hash their tables: see raftd.node.integrity."""
 
 
 RoomBytes = Annotated[int, msgspec.Meta(ge=-(2**63), le=2**63 - 1)]

@@ -175,7 +175,7 @@ def verification(**changes: Any) -> dict[str, Any]:
     """Return the last reply to VerifyLog."""
     size = 128 << 20
     result = {"segments": 2, "snapshot_index": 40, "size_bytes": size, "damage": []}
-    result |= {"repaired": False, "why_not_repaired": None, **changes}
+    result |= {"repaired": False, "why_not_repaired": None, "kept_in": None, **changes}
     return {"done_bytes": size, "total_bytes": size, "verification": result}
 
 

@@ -49,7 +49,9 @@ def test_a_diverged_node_reports_it_and_can_be_reseeded() -> None:
         follower.kill()
         follower.start()
         wait_until(lambda: "diverged from the cluster's" in problem(follower), "it still knows")
-        assert "has the leader's state" in raftctl(follower, "reseed")
+        printed = raftctl(follower, "reseed")
+        assert "has the leader's state" in printed
+        assert "stale" in raftctl(follower, "snapshot", "inspect", printed.split()[-1]).lower()
         wait_until(lambda: not problem(follower), "it is well again")
         cluster.wait_until_converged()
         with follower.client() as client:

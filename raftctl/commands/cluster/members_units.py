@@ -113,7 +113,8 @@ def cleanup(node: str, units: Holders) -> str:
     return clean(
         f"to retire the host of {node}, run"
         f" {commands or '`raftctl units remove` for any service that is left'} there,"
-        f" then `systemctl disable --now raftd@{node}`, and delete its data directory"
+        f" then `systemctl disable --now raftd@{node}`, save a copy of its data directory,"
+        " and delete the directory"
     )
 
 

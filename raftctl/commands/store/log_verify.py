@@ -28,11 +28,12 @@ def verify(session: CommandSession) -> int:
     """Check this node's log and snapshot for corruption.
 
     The node reads the files from its disk while it keeps running, and verifies every checksum. It
-    also does this automatically once a day. If a file is corrupt, the node replaces the file with a
-    new snapshot of its state if that is safe, and the command waits for the result.
+    also does this automatically once a day. If a file is corrupt, the node compares its state with
+    the other members, and replaces the file with a new snapshot if they agree. If no comparison is
+    possible, it keeps the replaced files. The command waits for the result.
 
     Exits with status 1 if it finds corruption, even if the node has repaired it. The command does
-    not check the state database or other nodes, and works without a quorum.
+    not look for corruption in the state database or on other nodes, and works without a quorum.
     """
     result = _request(session)
     if session.json:
@@ -74,3 +75,6 @@ def _describe(result: Mapping[str, Any]) -> Iterator[str]:
     else:
         yield f"The node cannot repair its data: {result['why_not_repaired']}."
         yield "Do not stop the node, because it would not start again. It retries automatically."
+    if kept_in := result.get("kept_in"):
+        yield "No other member could confirm the node's keys and values."
+        yield f"The previous log and snapshot are kept in {kept_in}."

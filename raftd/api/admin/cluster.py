@@ -13,6 +13,7 @@ from raftd.errors import CallFailed, Refused
 from raftd.node.admin.history import SavedState
 from raftd.node.admin.log_view import LogFollower
 from raftd.node.admin.reports import ClusterStatus, LogEntry, LogInfo, SnapshotInfo
+from raftd.node.admin.reseeding import Reseeded
 from raftd.node.events.event import Record
 from raftd.node.integrity.monitor import OnProgress, VerificationReport
 from raftd.node.node import Node
@@ -114,7 +115,7 @@ class Cluster:
             log.warning("the requested snapshot may lack acknowledged writes: %s", stale_reason)
         return snapshot, stale_reason
 
-    async def reseed(self, *, caller: Caller) -> SnapshotInfo:
+    async def reseed(self, *, caller: Caller) -> Reseeded:
         """Replace this node's state with the leader's."""
         check(caller, Action.ADMINISTER)
         return await self._node.reseed()

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
+from collections.abc import Mapping
 from contextlib import suppress
 
 import trio
@@ -53,6 +54,8 @@ class Checks:
         """The last check of the tables for which all members have reported their hash."""
         self._differing: set[tuple[int, str]] = set()
         """(check, node) for each node that was told that its tables have diverged."""
+        self._mark = (0, 0)
+        """The index and the term of the last mark that this node has proposed."""
 
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:
@@ -98,10 +101,20 @@ class Checks:
                 continue
             context = context_of(self._machine)
             if self._is_day_over(context):
-                self._propose(EntryType.CHECK, check_payload(of=TABLES))
+                self.mark_tables()
             elif context.wants_check or context.tables.index != self._compared:
                 reports = await self._ask_all()
                 self._decide(context, reports)
+
+    def mark_tables(self) -> None:
+        """Make all members hash their tables, unless that is already under way. This does nothing
+        on a follower."""
+        index, term = self._mark
+        if term == self._state.current_term and index > self._machine.last_applied:
+            return
+        if context_of(self._machine).level >= features.CHECKS:
+            with suppress(NotLeader, Busy):  # the caller tries again later
+                self._mark = self._raft.propose([check_payload(of=TABLES)], EntryType.CHECK)
 
     def _is_day_over(self, context: Context) -> bool:
         """Return whether a day has passed since the last comparison of the tables, or the clock was
@@ -131,12 +144,10 @@ class Checks:
             self._compare_tables(context.tables.index, reports)
 
     def _compare_tables(self, index: int, reports: dict[str, NodeReport]) -> None:
-        hashes = {
-            name: report.tables.hash
-            for name, report in reports.items()
-            if report.tables.index == index and report.tables.hash
-        }
-        value = self._agreed(index, hashes)
+        hashes = hashes_at(index, reports)
+        # A member with corrupt files must not help to outvote a member whose disk is sound.
+        sound = {name: found for name, found in hashes.items() if not reports[name].data_corrupt}
+        value = self._agreed(index, sound)
         if value is None:
             return
         differing = {(index, name) for name, found in hashes.items() if found != value}
@@ -174,3 +185,12 @@ class Checks:
         reports = {state.name: self._status.report()}
         reports.update(await poll(self._peers, state.peers, _TIMEOUT))
         return reports
+
+
+def hashes_at(index: int, reports: Mapping[str, NodeReport]) -> dict[str, int]:
+    """Return the hashes of the tables that the members have computed for the mark at `index`."""
+    return {
+        name: report.tables.hash
+        for name, report in reports.items()
+        if report.tables.index == index and report.tables.hash
+    }

@@ -22,6 +22,7 @@ from raftd.raft.persistent import SnapshotMetadata
 from raftd.scheduler.thread_limit import ThreadLimit
 from raftd.state_machine.formats import FIRST_RELEASE
 from raftd.state_machine.replay import replay
+from raftd.storage.backup import STALE, Backup
 from raftd.storage.damage import Damage
 from raftd.storage.disk import DirectoryDamaged, DiskFull, SnapshotReader, StorageError
 
@@ -59,6 +60,7 @@ class History:
         self._applier = applier
         self._snapshots = snapshots
         self._health = core.health
+        self._wall_clock = core.wall_clock
         self._replaying = trio.Lock()
 
     async def take(self) -> SnapshotInfo:
@@ -122,6 +124,27 @@ class History:
             stack.push_async_callback(self._close, reader)
             yield SavedState(self._info(reader.metadata), reader, self._threads)
 
+    async def set_aside(self) -> Path:
+        """Save the current state as a backup in the data directory, even if it has diverged, and
+        return the file's path. Raises OSError."""
+        aside = self._disk.set_aside(self._wall_clock())
+        copy = self._disk.snapshot_path()
+        try:
+            index = await self._in_thread(self._machine.snapshot, copy)
+            about = Backup(
+                self._disk.identity.cluster_id.hex(),
+                index,
+                self._state.log.term(index) or 0,
+                dict(self._state.configuration.addresses),
+                self._state.name,
+                raftd.__version__ + STALE,
+                int(self._wall_clock() * 1000),
+            )
+            return await self._in_thread(aside.keep_state, copy, about)
+        finally:
+            with trio.CancelScope(shield=True):
+                await self._in_thread(self._disk.remove_snapshot, copy)
+
     async def _close(self, reader: SnapshotReader) -> None:
         with trio.CancelScope(shield=True):
             await self._in_thread(reader.close)
@@ -131,7 +154,7 @@ class History:
         """Whether the state is sound, but the data directory cannot provide a snapshot of it."""
         health = self._health
         is_corrupt = self._disk.snapshot_file in health.damage
-        return (health.data_lost or is_corrupt) and health.wrong_state is None
+        return (health.data_lost or is_corrupt) and health.may_copy_state
 
     def _notice_deletion(self, error: SnapshotFailed | StorageError) -> None:
         """Record that data is lost if a missing file or directory has caused `error`. The periodic

@@ -1,13 +1,15 @@
 """Replaces a node's diverged state with the leader's, which is copied in chunks.
 
 The term, vote and log are kept, because they are correct and other nodes rely on them. Only the
-state machine's data is replaced.
+state machine's data is replaced. The old state is saved first, because the majority or the
+administrator can be wrong about which state is right.
 """
 
 from __future__ import annotations
 
 import logging
 from pathlib import Path
+from typing import NamedTuple
 
 import trio
 
@@ -24,6 +26,7 @@ from raftd.raft.persistent import SnapshotMetadata
 from raftd.raft.raft import Busy, NotLeader
 from raftd.raft.state import Role
 from raftd.scheduler.future import Future
+from raftd.state_machine.state_machine import StateLost
 from raftd.storage.damage import Damage
 from raftd.storage.disk import DirectoryDamaged, SnapshotReader, StorageError
 from raftd.wire.client_messages import FetchRequest, FetchResponse
@@ -32,6 +35,12 @@ log = logging.getLogger("raftd.node")
 
 _PIECE_TIMEOUT = 10.0
 _TAKE_TIMEOUT = 600.0
+
+
+class Reseeded(NamedTuple):
+    snapshot: SnapshotInfo
+    saved_in: str
+    """The path of the backup with the previous state."""
 
 
 class Reseeding:
@@ -51,7 +60,7 @@ class Reseeding:
         self._history = history
         self._reader: SnapshotReader | None = None
 
-    async def reseed(self) -> SnapshotInfo:
+    async def reseed(self) -> Reseeded:
         """Replace this node's state. Raises Refused, and then changes nothing."""
         state = self._state
         if state.role is Role.LEADER:
@@ -67,6 +76,7 @@ class Reseeding:
             try:
                 metadata = await self._fetch(state.leader, path)
                 await self._wait_for_commit(metadata.last_included_index)
+                saved_in = await self._save_state()
                 await self._adopt(path, metadata)
             except (OSError, SnapshotFailed) as error:
                 raise Refused(f"cannot store the leader's state: {error}") from error
@@ -75,11 +85,31 @@ class Reseeding:
                     await self._in_thread(self._disk.remove_snapshot, path)
             await self._restore(metadata)
         log.warning(
-            "replaced the state with a copy from %s, up to entry %d",
+            "replaced the state with a copy from %s, up to entry %d; the previous state is in %s",
             state.leader,
             metadata.last_included_index,
+            saved_in,
         )
-        return self._history.snapshots()[0]
+        return Reseeded(self._history.snapshots()[0], str(saved_in))
+
+    async def _save_state(self) -> Path:
+        """Save the state that is about to be replaced, and return the file. Raises Refused."""
+        try:
+            corruption = await self._in_thread(self._core.machine.find_corruption)
+            if corruption is None:
+                return await self._history.set_aside()
+        except StateLost as error:
+            self._core.scheduler.fail(error)
+            raise Refused(str(error)) from error
+        except OSError as error:
+            raise Refused(
+                f"cannot save this node's state before replacing it: {error}. Nothing was changed;"
+                " the data directory needs free space for three times the size of a backup"
+            ) from error
+        raise Refused(
+            f"cannot save this node's state before replacing it: {corruption}. Nothing was changed;"
+            " replace this member instead, and keep its data directory"
+        )
 
     async def _adopt(self, path: Path, metadata: SnapshotMetadata) -> None:
         """Adopt the leader's snapshot. Raises Refused, SnapshotFailed."""

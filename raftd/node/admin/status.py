@@ -177,7 +177,7 @@ class Status:
         if state.is_removed:
             return (
                 "was removed from the cluster: stop it, and delete its data directory once another"
-                " member shows that the cluster can write"
+                " member shows that the cluster can write and you have saved a copy"
             )
         if not state.configuration.members:
             why = self._examination.warning or "it is waiting for the leader to contact it"

@@ -246,7 +246,7 @@ class Applier:
         try:
             results = await self._retry_write(partial(self._step, entries))
         except Diverged as error:
-            self._health.distrust_state(f"{error}; run `raftctl reseed` to copy the leader's state")
+            self._health.diverged(error)
             return
         self._applied(entries[: len(results)], results)
         self._raft.changed()

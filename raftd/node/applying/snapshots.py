@@ -156,7 +156,7 @@ class Snapshots:
     async def take(self) -> None:
         """Take a snapshot of the applied state, unless there is one. Raises SnapshotFailed."""
         async with self.taking:
-            if self._core.health.wrong_state is not None:
+            if not self._core.health.may_copy_state:
                 raise SnapshotFailed("this node's state has diverged; see `raftctl status`")
             if self._applier.applied_index > self._disk.snapshot.last_included_index:
                 try:
@@ -256,11 +256,12 @@ class Snapshots:
     # ---- sent to a follower
 
     async def fill(self, request: InstallSnapshotRequest) -> InstallSnapshotRequest | None:
-        """Return the request with its chunk of data, or None if the snapshot is corrupt or no
-        longer exists."""
+        """Return the request with its chunk of data, or None if the snapshot is corrupt, may have
+        wrong values, or no longer exists."""
         if self._disk.snapshot.last_included_index != request.last_included_index:
             return None
-        if self._disk.snapshot_file in self._core.health.damage:
+        health = self._core.health
+        if self._disk.snapshot_file in health.damage or not health.may_copy_state:
             return None
         size = min(self._state.settings.snapshot_chunk_bytes, request.size - request.offset)
         try:

@@ -29,6 +29,9 @@ class Upkeep:
         self._in_thread = core.scheduler.in_thread
         self._marked = trio.Event()
         self._hash: tuple[int, Callable[[], int]]
+        self._hashed = trio.Event()
+        """Set when the work for the last mark has ended."""
+        self._hashed.set()
 
     async def run(self) -> None:
         """Run until cancelled. Raises StateLost if the state is corrupt or cannot be synced."""
@@ -68,12 +71,22 @@ class Upkeep:
             log.warning("cannot hash the tables: %s", error)
         else:
             self._marked.set()
+            if self._hashed.is_set():
+                self._hashed = trio.Event()
 
     async def _hash_tables(self) -> None:
         while True:
             await self._marked.wait()
             self._marked = trio.Event()
             await self._try("cannot hash the tables", self._keep_hash, *self._hash)
+            if not self._marked.is_set():
+                self._hashed.set()
+
+    async def wait_for_hash(self) -> None:
+        """Wait until the hash for the last mark that was applied is stored, or has failed."""
+        async with self._core.machine_lock:  # `start_hashing` may still be running
+            hashed = self._hashed
+        await hashed.wait()
 
     async def _keep_hash(self, index: int, compute: Callable[[], int]) -> None:
         value = await self._in_thread(compute)

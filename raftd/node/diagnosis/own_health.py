@@ -21,7 +21,10 @@ def findings(core: Core, elections: int, now: float) -> Iterator[Finding]:
     name = core.state.name
     health = core.health
     if health.wrong_state:
-        cause = f"{health.wrong_state}. Reseeding replaces this node's keys with the leader's"
+        cause = (
+            f"{health.wrong_state}. Reseeding saves this node's keys in a backup file, and then"
+            " replaces them with the leader's"
+        )
         yield finding("state-diverged", name, cause, "raftctl reseed", name)
     yield from _disk(core)
     if health.backoff.is_active:

@@ -52,6 +52,7 @@ class VerificationReport(msgspec.Struct, frozen=True):
     damage: tuple[DamageReport, ...]
     repaired: bool
     why_not_repaired: str | None
+    kept_in: str | None = None
 
 
 class Integrity:
@@ -71,9 +72,13 @@ class Integrity:
         self._repair_wanted = trio.Event()
         self._next_attempt = trio.Event()
         """Set at the end of the next attempt at a repair that begins."""
+        self._kept_in: str | None = None
+        """The directory in which the last repair has kept the files that it replaces."""
         core.disk.on_damage = self._found_in_thread
 
     def facts(self) -> Iterator[Fact]:
+        if self._health.disputed_by and self._health.wrong_state is None:
+            yield Fact("state-diverged", _dispute(self._health.disputed_by), "raftctl status")
         if not self._damage:
             return
         faults = _summary(list(self._damage.values()))
@@ -99,11 +104,12 @@ class Integrity:
                 checked = await self._verify(on_progress)
             except OSError as error:
                 raise Refused(f"cannot verify the files: {error}; run `raftctl doctor`") from error
-        why_not_repaired = None
+        why_not_repaired = kept_in = None
         if checked.damage:
             self._repair_wanted.set()
             await self._next_attempt.wait()
             why_not_repaired = self._health.unrepaired
+            kept_in = self._kept_in
         return VerificationReport(
             segments=checked.segment_count,
             snapshot_index=checked.snapshot_index,
@@ -111,6 +117,7 @@ class Integrity:
             damage=tuple(map(_report, checked.damage)),
             repaired=bool(checked.damage) and why_not_repaired is None,
             why_not_repaired=why_not_repaired,
+            kept_in=kept_in,
         )
 
     async def _verify_routinely(self) -> None:
@@ -185,10 +192,14 @@ class Integrity:
 
     # ---- repairs
 
+    @property
+    def _has_work(self) -> bool:
+        return bool(self._damage) or self._health.is_unconfirmed
+
     async def _repair_when_needed(self) -> None:
         retry_s = FIRST_RETRY_S
         while True:
-            with trio.move_on_after(retry_s if self._damage else math.inf):
+            with trio.move_on_after(retry_s if self._has_work else math.inf):
                 await self._repair_wanted.wait()
             self._repair_wanted = trio.Event()
             attempt, self._next_attempt = self._next_attempt, trio.Event()
@@ -196,12 +207,9 @@ class Integrity:
                 await self._attempt_repair()
             except NotRepaired as error:
                 self._report_failure(str(error))
-                retry_s = min(2 * retry_s, LAST_RETRY_S)
             except OSError as error:
                 self._report_failure(f"its files cannot be verified ({error})")
-                retry_s = min(2 * retry_s, LAST_RETRY_S)
-            else:
-                retry_s = FIRST_RETRY_S
+            retry_s = min(2 * retry_s, LAST_RETRY_S) if self._has_work else FIRST_RETRY_S
             attempt.set()
 
     async def _attempt_repair(self) -> None:
@@ -210,14 +218,20 @@ class Integrity:
             self._may_be_more = False
             await self._verify()
         damage = list(self._damage.values())
+        try:
+            await self._repair.replace(damage)
+        finally:
+            self._note_kept_files()
+        self._repair.aside = None
         if not damage:
             return
-        await self._repair.replace(damage)
         checked = await self._verify()
         if checked.damage:
             raise NotRepaired("its files are corrupt again after a repair; check the disk")
         self._health.set_unrepaired(None)
         faults = _summary(damage)
+        if self._kept_in is not None:
+            faults = f"replaced files kept in {self._kept_in}; {faults}"
         self._recorder.repaired(faults)
         log.warning(
             "repaired corrupt data (%s) with a snapshot up to entry %d; check the disk",
@@ -225,12 +239,32 @@ class Integrity:
             checked.snapshot_index,
         )
 
+    def _note_kept_files(self) -> None:
+        aside = self._repair.aside
+        if aside is not None and str(aside.path) != self._kept_in:
+            log.warning(
+                "no other member could confirm this node's state; keeping the previous log and"
+                " snapshot in %s",
+                aside.path,
+            )
+        self._kept_in = None if aside is None else str(aside.path)
+
     def _report_failure(self, reason: str) -> None:
         if not self._damage:
             return  # a client's verification has just found the files intact
         if reason != self._health.unrepaired:
             log.error("this node cannot repair its corrupt data: %s", reason)
         self._health.set_unrepaired(reason)
+
+
+def _dispute(names: list[str]) -> str:
+    return (
+        f"the node has found corrupt files, and its keys or values differ from those of"
+        f" {' and '.join(names)}. No majority has decided which are right, so the node keeps its"
+        " log, takes and sends no snapshot, and avoids leadership. Start any stopped voters, which"
+        ' decide. Otherwise, follow "A node has diverged" in troubleshooting/runbooks.md in the'
+        " manual"
+    )
 
 
 def _summary(damage: list[Damage]) -> str:

@@ -2,6 +2,12 @@
 
 A repair is an ordinary compaction, so it deletes only entries that this node has applied and that a
 durable snapshot covers. It keeps the term, the vote and all later entries.
+
+The disk that has damaged the log may also have changed a value in the state. The log and the old
+snapshot can then have the last right copy of that value, so they are discarded only if the other
+members confirm the state. If their tables differ, nothing is replaced. If no comparison is
+possible, the files are replaced, but kept in a directory of their own. The node then avoids
+leadership, and repeats the comparison until it has a result.
 """
 
 from __future__ import annotations
@@ -16,13 +22,16 @@ from raftd.node.admin.write_test import TEST_WRITE
 from raftd.node.applying.applier import Applier
 from raftd.node.applying.snapshots import SnapshotFailed, Snapshots
 from raftd.node.core import Core
+from raftd.node.integrity.comparison import Comparison
 from raftd.node.requests.writes import Writes
 from raftd.state_machine.kv.commands import encode
 from raftd.storage.damage import Damage
 from raftd.storage.disk import DiskFull
+from raftd.storage.set_aside import SetAside
 
 COMMIT_TIMEOUT_S = 3.0
 """How long a repair waits for the entries that its snapshot must cover."""
+_DIVERGED = "its state has diverged; see the finding `state-diverged`"
 
 
 class NotRepaired(Exception):
@@ -30,21 +39,38 @@ class NotRepaired(Exception):
 
 
 class Repair:
-    def __init__(self, core: Core, applier: Applier, snapshots: Snapshots, writes: Writes) -> None:
+    def __init__(
+        self,
+        core: Core,
+        applier: Applier,
+        snapshots: Snapshots,
+        writes: Writes,
+        comparison: Comparison,
+    ) -> None:
         self._core = core
         self._disk = core.disk
         self._in_thread = core.scheduler.in_thread
         self._applier = applier
         self._snapshots = snapshots
         self._writes = writes
+        self._comparison = comparison
+        self.aside: SetAside | None = None
+        """Where the current repair has kept files. All of its attempts use the same directory."""
 
     async def replace(self, damage: Sequence[Damage]) -> None:
-        """Delete the corrupt files, and all segments before them. Raises NotRepaired."""
+        """Delete the corrupt files, and all segments before them. Even without damage, compare
+        a state that is still unconfirmed. Raises NotRepaired."""
         damage = [fault for fault in damage if self._is_in_use(fault)]
-        if not damage:
+        if not (damage or self._core.health.is_unconfirmed):
             return
         await self._require_intact_state()
         last_index = await self._retire_segments(damage)
+        is_confirmed = await self._comparison.run()
+        self._require_undisputed_state()
+        if not damage:
+            return
+        if not is_confirmed:
+            await self._keep_files()
         if any(fault.is_in_snapshot for fault in damage):
             await self._apply_beyond_snapshot()
         await self._wait_until_applied(last_index)
@@ -65,7 +91,7 @@ class Repair:
     async def _require_intact_state(self) -> None:
         """Raise NotRepaired unless the state can take the place of the corrupt data."""
         if self._core.health.wrong_state is not None:
-            raise NotRepaired("its state has diverged; see the finding `state-diverged`")
+            raise NotRepaired(_DIVERGED)
         try:
             corruption = await self._in_thread(self._core.machine.find_corruption)
         except OSError as error:
@@ -75,6 +101,18 @@ class Repair:
                 f"its state is corrupt too ({corruption}); if the other members have a quorum,"
                 " replace this member"
             )
+
+    def _require_undisputed_state(self) -> None:
+        if not self._core.health.may_copy_state:
+            raise NotRepaired(_DIVERGED)
+
+    async def _keep_files(self) -> None:
+        aside = self.aside or self._disk.set_aside(self._core.wall_clock())
+        try:
+            await self._in_thread(aside.keep, self._disk.replaceable_files())
+        except OSError as error:
+            raise NotRepaired(f"it cannot keep the corrupt files ({error})") from error
+        self.aside = aside
 
     async def _retire_segments(self, damage: Sequence[Damage]) -> int:
         """Stop appending to the corrupt segments, and return their last entry, or 0."""

@@ -6,6 +6,7 @@ from functools import partial
 from typing import Any
 
 from raftd.errors import Busy
+from raftd.node.admin.checks import Checks
 from raftd.node.admin.degradation import Degradation
 from raftd.node.admin.leadership import Leadership
 from raftd.node.admin.members import Members
@@ -54,6 +55,7 @@ class Dispatcher:
         events: Gathering,
         handovers: Handovers,
         space: SpaceGuard,
+        checks: Checks,
     ) -> None:
         self._forwarding = forwarding
         self._reads = reads
@@ -67,6 +69,7 @@ class Dispatcher:
         self._events = events
         self._handovers = handovers
         self._space = space
+        self._checks = checks
         self._waiting = 0
 
     def answer(self, sender: str, message: ClientMessage) -> Future[Any]:
@@ -118,6 +121,8 @@ class Dispatcher:
             return self._handovers.handle(sender, request.handover)
         if request.room:
             return self._space.handle_report()
+        if request.compare:
+            self._checks.mark_tables()
         if request.is_slow:
             self._degradation.suspect(sender)
         return self._events.handle() if request.events else self._status.handle_report(request)

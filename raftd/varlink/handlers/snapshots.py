@@ -24,7 +24,8 @@ class Snapshots:
         return {"snapshot": snapshot, "stale": reason is not None, "stale_reason": reason}
 
     async def reseed(self, call: Call) -> Reply:
-        return {"snapshot": await self._cluster.reseed(caller=call.caller)}
+        reseeded = await self._cluster.reseed(caller=call.caller)
+        return {"snapshot": reseeded.snapshot, "saved_in": reseeded.saved_in}
 
     def list(self, call: Call) -> Reply:
         return {"snapshots": self._cluster.snapshots(caller=call.caller)}

@@ -46,6 +46,13 @@ def test_corruption_is_a_failure_even_after_its_repair(
     assert (as_json.code, json.loads(as_json.text)) == (1, reply["verification"])
 
 
+def test_the_output_says_where_the_replaced_files_are(fake_node, raftctl) -> None:
+    kept_in = "/data/set-aside-20260101T000000Z"
+    reply = canned.verification(damage=DAMAGE, repaired=True, kept_in=kept_in)
+    fake_node.answers["VerifyLog"] = reply
+    assert f"are kept in {kept_in}." in raftctl("log", "verify").text
+
+
 def test_progress_is_not_part_of_the_output(daemon, raftctl) -> None:
     progress = {"done_bytes": 1 << 20, "total_bytes": 128 << 20}
     daemon.answers["VerifyLog"] = Stream([progress, canned.verification()], ends=True)

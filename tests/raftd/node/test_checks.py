@@ -152,7 +152,7 @@ async def test_a_diverged_node_can_be_reseeded(autojump_clock: MockClock, tmp_pa
             await leader.node.reseed()
         state = bad.node.core.raft._raft.state
         term, vote = state.current_term, state.voted_for
-        info = await bad.node.reseed()
+        info = (await bad.node.reseed()).snapshot
         assert info.last_included_index > 200
         assert (state.current_term, state.voted_for) == (term, vote)
         assert state.log.first_index == 1
@@ -176,11 +176,11 @@ async def test_a_new_state_takes_the_place_of_a_snapshot_that_is_as_new(
         ours, theirs = [await host.node.take_snapshot() for host in (bad, leader)]
         assert ours.last_included_index == theirs.last_included_index
         assert await bad.get("k3") is None
-        info = await bad.node.reseed()
+        info = (await bad.node.reseed()).snapshot
         assert info.sha256 == leader.node.snapshot_list()[0].sha256
         assert await bad.get("k3") == "v"
         assert await bad.get("k3", stale=True) == "v"
-        again = await bad.node.reseed()
+        again = (await bad.node.reseed()).snapshot
         assert again.last_included_index > info.last_included_index
         await cluster.crash(bad.name)
         shutil.rmtree(bad.directory / "state")

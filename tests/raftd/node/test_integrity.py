@@ -2,45 +2,14 @@
 
 from __future__ import annotations
 
-from functools import partial
-from pathlib import Path
-
 import pytest
-import trio
 
 from raftd.errors import CallFailed, Refused
 from raftd.node.integrity import monitor
 from raftd.state_machine import database
 from tests.raftd.node.cluster import Held, Host, running, until
-from tests.raftd.node.lagging import SMALL, caught_up, grow, lose_entries
-
-small = partial(running, raft=SMALL, segment_bytes=8192)
-
-
-def flip(path: Path, offset: int) -> None:
-    with path.open("r+b") as file:
-        file.seek(offset)
-        byte = file.read(1)[0]
-        file.seek(offset)
-        file.write(bytes([byte ^ 1]))
-
-
-def corrupt_value(host: Host, value: str) -> Path:
-    """Flip a bit in the log entry that contains `value`, and return its segment."""
-    for segment in host.disk.segments():
-        path = host.directory / "wal" / segment.file
-        offset = path.read_bytes().find(value.encode())
-        if offset >= 0:
-            flip(path, offset)
-            return path
-    raise AssertionError(f"{value} is not in the log")
-
-
-async def verify(host: Host):
-    async def ignore_progress(*_):
-        await trio.lowlevel.checkpoint()
-
-    return await host.node.verify_log(ignore_progress)
+from tests.raftd.node.damage import corrupt_value, flip, repairs, small, verify
+from tests.raftd.node.lagging import SMALL, caught_up, grow
 
 
 async def cause(host: Host) -> str:
@@ -53,10 +22,6 @@ async def cause(host: Host) -> str:
             assert host.name in status.must_not_stop
             return finding.cause
     return ""
-
-
-def repairs(host: Host) -> list[str]:
-    return [event.text for event in host.node.recorder.events if event.kind == "repaired"]
 
 
 async def restart_without_state(host: Host) -> None:
@@ -80,7 +45,7 @@ async def test_a_corrupt_segment_is_replaced_by_a_snapshot(
         assert (result.repaired, result.why_not_repaired) == (True, None)
         assert not path.exists()
         assert await cause(host) == ""
-        assert [path.name in text for text in repairs(host)] == [True]
+        assert [result.kept_in in text for text in repairs(host)] == [True]
         await restart_without_state(host)
         assert await host.get("early", timeout=30) == "a value to damage"
 
@@ -162,7 +127,7 @@ async def test_entries_that_are_not_applied_are_never_discarded(autojump_clock, 
         leader = await cluster.leader()
         await leader.put("early", "a value to damage")
         for follower in await cluster.followers():
-            lose_entries(follower)
+            await cluster.crash(follower.name)
         with pytest.raises(CallFailed):
             await leader.put("late", "uncommitted", timeout=0.2)
         path = corrupt_value(leader, "a value to damage")

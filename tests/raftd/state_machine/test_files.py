@@ -208,11 +208,15 @@ def test_a_check_finds_a_corrupt_page_and_the_next_start_recreates_the_state(
     broken_page(tmp_path / "kv.db")
     store = SqliteState(tmp_path)
     assert store.last_applied == 500
-    with pytest.raises(StateLost, match="It was deleted; the next start rebuilds it") as raised:
+    before = (tmp_path / "kv.db").read_bytes()
+    with pytest.raises(StateLost, match="It was discarded; the next start rebuilds it") as raised:
         store.check()
     assert raised.value.errno == errno.EBADMSG
     store.close()
+    # Only a start whose log and snapshot are intact opens the state, and deletes the old one.
+    assert (tmp_path / "kv.db.discarded").read_bytes() == before
     store = SqliteState(tmp_path)
+    assert not list(tmp_path.glob("*discarded*"))
     assert store.last_applied == 0
     store.check()
     store.close()

@@ -158,6 +158,12 @@ class SimulatedFiles(Files):
         assert old.parent == new.parent
         self._change(lambda: self._name(old.parent, (old, None), (new, self.seen[old])))
 
+    def link(self, existing: Path, new: Path) -> None:
+        self._begin(f"link {existing.name} {new.name}")
+        self._needs(existing)
+        self._needs_free_name(new)
+        self._change(lambda: self._name(new.parent, (new, self.seen[existing])))
+
     def unlink(self, path: Path) -> None:
         self._begin(f"unlink {path.name}")
         self._needs(path)
@@ -187,7 +193,7 @@ class SimulatedFiles(Files):
     # ---- what tests do with the disk
 
     def used(self) -> int:
-        return sum(len(inode.content) for inode in self.seen.values())
+        return sum(len(inode.content) for inode in set(self.seen.values()))
 
     def put(self, path: Path, content: bytes) -> None:
         """Write a file as another program would."""

@@ -23,6 +23,7 @@ from raftd.node.admin.reports import (
     QuorumReport,
     SnapshotInfo,
 )
+from raftd.node.admin.reseeding import Reseeded
 from raftd.node.integrity.monitor import DamageReport, VerificationReport
 from raftd.node.node import Node
 from raftd.raft.changes import (
@@ -272,9 +273,9 @@ class FakeNode:
         await self._checkpoint()
         return SNAPSHOT
 
-    async def reseed(self) -> SnapshotInfo:
+    async def reseed(self) -> Reseeded:
         await self._checkpoint()
-        return SNAPSHOT
+        return Reseeded(SNAPSHOT, "/data/set-aside-20260101T000000Z/state-7.db")
 
     def snapshot_list(self) -> list[SnapshotInfo]:
         if self.failure:
