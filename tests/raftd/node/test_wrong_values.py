@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from raftd.errors import Refused
+from raftd.raft.messages import InstallSnapshotRequest
 from raftd.raft.state import Role
 from raftd.state_machine import features
 from raftd.storage import backup
@@ -42,6 +43,22 @@ def contains(file, value):
     return value.encode() in file.read_bytes()
 
 
+async def first_chunk(host):
+    """Return the first request with which the leader would send its snapshot, or None."""
+    snapshot = host.disk.snapshot
+    request = InstallSnapshotRequest(
+        request_id=1,
+        term=1,
+        last_included_index=snapshot.last_included_index,
+        last_included_term=snapshot.last_included_term,
+        configuration=snapshot.configuration,
+        size=snapshot.size,
+        checksum=snapshot.checksum,
+        offset=0,
+    )
+    return await host.node.snapshots.fill(request)
+
+
 async def causes(host, code):
     status = await host.node.status(timeout=1)
     return {each.subject: each.cause for each in status.findings if each.code == code}
@@ -65,7 +82,7 @@ async def test_an_outvoted_node_keeps_its_log_until_it_is_reseeded(
         host = (await prepared(cluster))[position]
         change_value(host)
         segment = corrupt_value(host, "another entry")
-        assert "diverged" in (await verify(host)).why_not_repaired
+        assert "diverged" in str((await verify(host)).why_not_repaired)
         assert (segment.exists(), host.disk.snapshot_file) == (True, None)
         with pytest.raises(Refused, match="use another node"):
             await host.get("balance")
@@ -88,14 +105,15 @@ async def test_a_disputed_leader_hands_over_and_sends_no_snapshot(autojump_clock
         assert bad.disk.first_index > 10
         await bad.put("late", "a late entry")
         segment = corrupt_value(bad, "a late entry")
+        assert await first_chunk(bad) is not None
         assert not (await verify(bad)).repaired
         assert segment.exists()
         with pytest.raises(Refused, match="diverged"):
             await bad.node.take_snapshot()
         assert bad.disk.snapshot.last_included_index == snapshot.last_included_index
-        bad.node.leadership._not_before = trio.current_time() + 3  # delays the transfer
-        await cluster.start(away.name)
+        assert await first_chunk(bad) is None
         await until(lambda: good.role is Role.LEADER)
+        await cluster.start(away.name)
         await caught_up(cluster, good, away.name)
         assert await away.get("balance") == RIGHT
         await until(lambda: bad.node.core.health.wrong_state)
