@@ -75,6 +75,7 @@ CODES = {
     "no-progress": Kind(Subject.CLUSTER, CRITICAL, Blocks.ALL_HOSTS, Effect.EXPLAINS_FAILED_WRITES),
     "not-a-member": Kind(Subject.MEMBER, CRITICAL, Blocks.ALL_HOSTS, Effect.EXPLAINS_FAILED_WRITES),
     "old-cluster-running": Kind(Subject.CLUSTER, CRITICAL),
+    "member-duplicated": Kind(Subject.MEMBER, CRITICAL, Blocks.INVOLVED_HOSTS, Effect.REFUSES_BOTH),
     "store-full": Kind(Subject.CLUSTER, CRITICAL),
     "data-deleted": Kind(Subject.MEMBER, CRITICAL, Blocks.INVOLVED_HOSTS, Effect.REFUSES_BOTH),
     "replica-stalled": Kind(Subject.DISK, CRITICAL, Blocks.INVOLVED_HOSTS),

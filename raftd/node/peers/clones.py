@@ -15,6 +15,11 @@ reached yet also waits briefly for the responses of the others.
 Copies of several members can have each other's addresses in their configuration files, and would
 then clear each other. Steps 1 and 2 therefore try the stored address first, even while the address
 from the file is in use (raftd.node.peers.fallback).
+
+The check shows that two instances are running, but not which of them has the newer data: after a
+move by copying disks, that is the copy. A node that has already served with a majority at new
+addresses therefore does not exit if the old hosts start again. It stays apart from them, and
+reports them (raftd.node.peers.duplicates).
 """
 
 from __future__ import annotations
@@ -26,7 +31,9 @@ import msgspec
 import trio
 
 from raftd.node.core import Core
+from raftd.node.peers.duplicates import SAVE_AND_COMPARE, Duplicates
 from raftd.node.peers.routes import Routes
+from raftd.raft import quorum
 from raftd.state_machine import features, formats
 from raftd.transport.transport import Unreachable
 from raftd.wire.client_messages import CloneRequest, CloneResponse, Start
@@ -35,12 +42,14 @@ from raftd.wire.codec import Envelope
 log = logging.getLogger("raftd.transport")
 
 _RETRY_INTERVAL = 0.05
+_PAUSE = 10
+"""The election timeouts before a node that stays running repeats a check that it has failed."""
 
 Ask = Callable[[str, CloneRequest, float, str | None], Awaitable[Envelope]]
 
 
 class IsClone(Exception):
-    """This node was started on a copy of the data directory of a node that is still running."""
+    """Another instance of this node is running, and one of the two has a copy of the data."""
 
 
 class Clones:
@@ -61,6 +70,9 @@ class Clones:
         self._is_reached = False
         """Whether a member has reached this very incarnation at the node's address."""
         self._has_waited = trio.Event()
+        self._has_served_after_move = False
+        """Whether this node has had a leader while a majority was at addresses from the file."""
+        self.duplicates = Duplicates(core, routes, self._start_at)
         self.on_found: Callable[[str, str], object] = lambda name, address: None
         """Called with the member that was copied, and the address of the copy."""
 
@@ -82,6 +94,18 @@ class Clones:
     def repeat(self, peer: str) -> None:
         """Run the check again before the next call to this member."""
         self._answered.discard(peer)
+
+    def note_moved_majority(self) -> None:
+        """Note whether this node now serves with a majority that is at addresses from the file."""
+        state = self._core.state
+        voters = state.configuration.voters
+        moved = [name for name in voters if name == state.name or self._has_moved(name)]
+        if state.leader is not None and len(moved) >= quorum.size(voters):
+            self._has_served_after_move = True
+
+    def _has_moved(self, peer: str) -> bool:
+        route = self._routes.get(peer)
+        return route is not None and route.is_confirmed
 
     async def run(self) -> None:
         """Ask all members at the start, without waiting for anything to send."""
@@ -107,23 +131,37 @@ class Clones:
         await self._asking[peer].wait()
 
     async def _take_answer(self, peer: str) -> None:
-        """Send one `CloneRequest` and record the result. Raises IsClone, which stops the node."""
-        route = self._routes.get(peer)
-        timeout = 2 * self._timeout
-        if route is not None and route.uses_file:
-            at_stored = await self._start_at(peer, self._request, timeout, route.stored)
-            if at_stored == "other":
-                raise IsClone(self._explanation(peer, has_moved=False))
-        start = await self._start_at(peer, self._request, timeout)
+        """Run one check and record the result. Raises IsClone, which stops the node."""
+        start = await self._check_with(peer)
         if start == "other":
-            has_moved = route is not None and route.uses_file
-            raise IsClone(self._explanation(peer, has_moved=has_moved))
-        if start is not None:
+            await trio.sleep(_PAUSE * self._timeout)
+        elif start is not None:
             self._answered.add(peer)
         if start == "same":
             self._is_reached = True
             self._has_waited.set()
         self._asking.pop(peer).set()
+
+    async def _check_with(self, peer: str) -> Start | None:
+        """Return which instance of this node the member at the address in use reaches, or None
+        without a response. Raises IsClone unless this node has served since it moved."""
+        route = self._routes.get(peer)
+        timeout = 2 * self._timeout
+        uses_file = route is not None and route.uses_file
+        if route is not None and route.uses_file and not self._has_served_after_move:
+            at_stored = await self._start_at(peer, self._request, timeout, route.stored)
+            if at_stored == "other" and not self._has_served_after_move:
+                raise IsClone(self._explanation(peer, has_moved=False))
+        if route is not None and route.avoids_stored and not uses_file:
+            return None
+        start = await self._start_at(peer, self._request, timeout)
+        if start != "other":
+            return start
+        if not self._has_served_after_move:
+            raise IsClone(self._explanation(peer, has_moved=uses_file))
+        if route is not None and not uses_file:
+            route.avoids_stored = True
+        return start
 
     async def _start_at(
         self, peer: str, request: CloneRequest, timeout: float, address: str | None = None
@@ -141,10 +179,9 @@ class Clones:
         if has_moved:
             address += f" or at the address in the configuration file of {peer}"
         return (
-            f"{self._core.disk.path} is a copy: {peer} can reach another {state.name} with the same"
-            f" data at {address}. To add this host as a separate member, delete that directory and"
-            f" run `raftctl members add`; to move {state.name} here, stop the other instance first,"
-            " and copy its data again, because this copy lacks the latest writes"
+            f"another instance of {state.name} is running: {peer} can reach it at {address}. Its"
+            f" data directory and {self._core.disk.path} have the same identity, so one is a copy"
+            f" of the other. {SAVE_AND_COMPARE}"
         )
 
     # ---- on a member, and on the node at the registered address
@@ -157,12 +194,18 @@ class Clones:
         if envelope.cluster_id != own.cluster_id:
             return CloneResponse("none")
         if request.is_passed_on:
+            self.duplicates.note_probe(envelope, origin)
             return CloneResponse(self._compare(request))
         passed_on = msgspec.structs.replace(request, is_passed_on=True)
         start = await self._pass_on(sender, passed_on)
         if start == "other":
             origin = origin or "an unknown address"
-            log.warning("a copy of %s has started at %s and will stop itself", sender, origin)
+            log.warning(
+                "%s has called from %s while another instance of it is running; either instance"
+                " can have the newer data",
+                sender,
+                origin,
+            )
             self.on_found(sender, origin)
         return CloneResponse(start)
 

@@ -124,6 +124,7 @@ class Contacts:
         async with trio.open_nursery() as nursery:
             for name in self._configured:
                 nursery.start_soon(self._fallback.watch, name)
+            nursery.start_soon(self._peers.clones.duplicates.run)
             await self._call_members()
 
     async def _call_members(self) -> None:

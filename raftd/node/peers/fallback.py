@@ -15,6 +15,8 @@ keep such a file from harming a working cluster:
 * It does not switch if the member responds to a new connection at the address in use.
 * After a switch, it repeats its own clone check with the member, because it may now be calling
   another instance.
+* It does not return to a stored address while the old hosts are running
+  (raftd.node.peers.duplicates), because that would connect two clusters with different logs.
 """
 
 from __future__ import annotations
@@ -100,11 +102,20 @@ class Fallback:
         name = route.name
         while self._routes.is_current(route):
             route.is_confirmed = await self._responds(name)
-            if not route.is_confirmed and await self._has_moved(route, route.stored):
+            if route.is_confirmed:
+                self._peers.clones.note_moved_majority()
+            elif await self._has_returned(route):
                 log.info("%s does not respond at %s; using %s", name, configured, route.stored)
                 self._switch(route, to_file=False)
                 return
             await trio.sleep(self._timeout)
+
+    async def _has_returned(self, route: Route) -> bool:
+        """Return whether the member is back at its stored address, and no old host is running."""
+        if route.avoids_stored or not await self._has_moved(route, route.stored):
+            return False
+        has_duplicates = await self._peers.clones.duplicates.survey()
+        return not has_duplicates and self._routes.is_current(route)
 
     def _switch(self, route: Route, *, to_file: bool) -> None:
         self._routes.switch(route, to_file=to_file)

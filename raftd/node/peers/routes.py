@@ -32,6 +32,9 @@ class Route:
     """Whether the member responded to the latest check at the address in the file."""
     both_fail: bool = False
     """Whether the stored address is in use and fails, and the one in the file has failed too."""
+    avoids_stored: bool = False
+    """Whether an instance that is not part of this node's cluster was found at the stored address.
+    This node sends it nothing but probes (raftd.node.peers.duplicates)."""
 
     @property
     def address(self) -> str:

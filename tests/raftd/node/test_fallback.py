@@ -138,7 +138,8 @@ async def test_a_copy_that_returns_to_a_stored_address_is_checked_again(tmp_path
         cluster.network.cut -= {(NEW["n1"], OLD["n2"]), (OLD["n2"], NEW["n1"])}
         await trio.sleep(10)
         assert knows(cluster["n2"], cluster["n1"])
-        assert is_clone(first)
+        assert first.error is None, "it has served, so it may have the only copy of some writes"
+        assert [fact.subject for fact in first.node.peers.clones.duplicates.facts()] == ["n2"]
 
 
 @pytest.mark.long
