@@ -171,6 +171,7 @@ class Node:
         )
         for facts in (network_facts, self.keys.facts, self.peers.facts, self.old_cluster.facts):
             examination.add_source(facts)
+        examination.add_source(self.peers.clones.duplicates.facts)
         space_warnings = SpaceWarnings(core, gauge, self.space)
         examination.add_source(space_warnings.facts, space_warnings.refresh)
         self.degradation = Degradation(core, self.peers, self.lag)
