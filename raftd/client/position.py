@@ -1,11 +1,13 @@
 """`Position`: tracks what a watch has delivered and which call it needs next, without I/O.
 
 A watch follows a stream of changes. It remembers the last revision that it has seen, so that a new
-stream can resume after that revision. In three cases it reads the current keys instead (a resync):
-it was opened with `current`, the history that the stream needs has been trimmed, or the node has
-been set up again, so that the revision may belong to another cluster.
+stream can resume after that revision. In four cases it reads the current keys instead (a resync):
+it was opened with `current`, the history that the stream needs has been trimmed, the node has
+been set up again, or its files have been restored. In the last two cases, the revision may belong
+to another history.
 
     position.connected()    takes the node's `Origin`, before the call on each new connection
+    position.next_check()   the calls that must precede a stream: pass each result to `checked`
     position.newest()       the call that finds the current revision: pass its result to `begin`
     position.next_call()    the calls that read the keys: pass each result to `read`
     position.stream()       the call that opens the stream: pass each reply to `follow`
@@ -13,14 +15,17 @@ been set up again, so that the revision may belong to another cluster.
 
 from __future__ import annotations
 
+from typing import Any
+
 from raftd.client import calls
 from raftd.client.calls import Call, KeysPage
+from raftd.client.continuity import Continuity
 from raftd.client.errors import CallError
 from raftd.client.origin import Origin
 from raftd.client.paging import Keys
 from raftd.client.refusals import explain
 from raftd.client.values import Change, Event, Item, Text
-from raftd.errors import Trimmed
+from raftd.errors import CallFailed, Code, Trimmed
 
 
 class Position:
@@ -37,18 +42,36 @@ class Position:
         self._keys: Keys | None = None
         self._found: list[Item] = []
         self._origin = Origin()
+        self._continuity = Continuity(key, prefix=prefix)
         self.is_node_new = False
-        """The latest resync was caused by a node that was set up again."""
+        """The latest resync was caused by a node that was restored or set up again."""
         if current:
             self._resync()
 
     def connected(self, origin: Origin) -> None:
         """Start a resync, or start it again, if the node is not the one that replied before."""
+        self._continuity.start()
         if not origin.contradicts(self._origin):
             self._origin = origin.completed_by(self._origin)
             return
         self._origin = origin
         if self.newest() is None:  # otherwise the watch has not begun
+            self.is_node_new = True
+            self._resync()
+
+    def next_check(self) -> Call[Any] | None:
+        """Return the next call that checks the node's history, or None if none is needed."""
+        if self._revision is None or self._keys is not None:
+            return None
+        return self._continuity.next_call(self._revision)
+
+    def checked(self, result: object) -> None:
+        """Take the result of `next_check`, which is a CallFailed if the node refused the call."""
+        if isinstance(result, CallFailed):
+            self._continuity.refused(result)
+        else:
+            self._continuity.take(result)
+        if self._continuity.went_back:
             self.is_node_new = True
             self._resync()
 
@@ -60,6 +83,7 @@ class Position:
 
     def begin(self, page: KeysPage) -> None:
         self._revision = page.revision
+        self._continuity.read_keys()
 
     def next_call(self) -> Call[KeysPage] | None:
         """Return the call that reads the next page of a resync, or None outside a resync."""
@@ -73,7 +97,7 @@ class Position:
             return None
         key = calls.text(self._key)
         events = [_as_event(item) for item in self._found if self._prefix or item.key == key]
-        self._revision = page.revision
+        self.begin(page)
         self._keys = None
         self._found = []
         return Change(page.revision, tuple(events), resync=True)
@@ -88,17 +112,20 @@ class Position:
         if change.revision <= self._revision:
             return None
         self._revision = change.revision
+        self._continuity.followed(change)
         return change if change.events else None
 
     def refused(self, error: CallError) -> None:
-        """Handle an error that ended the stream: start a resync if the history was trimmed.
+        """Handle an error that ended a stream or a resync: start a resync if its revision is gone.
 
         Raises CallFailed for any other error.
         """
         failure = explain(error, self.stream().method)
-        if not isinstance(failure, Trimmed):
+        if failure.code == Code.FUTURE_REVISION:  # the node was restored between two pages
+            self.is_node_new = True
+        elif not isinstance(failure, Trimmed):
             raise failure from None
-        if self._keys is None:  # otherwise the same resync starts again
+        elif self._keys is None:  # otherwise the same resync starts again
             self.is_node_new = False
         self._resync()
 

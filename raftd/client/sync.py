@@ -239,9 +239,9 @@ class Watch:
 
     After an outage of any length, the watch resumes after the last change that it delivered. If the
     history that it needs has been trimmed in the meantime, the next Change is a resync. The same
-    happens if the cluster was restored or the node was set up again. The revision of that resync
-    can be lower than earlier ones. The watch uses its own connection, which is closed when the
-    `with` block exits.
+    happens if the cluster or its files were restored, or if the node was set up again. The revision
+    of that resync can be lower than earlier ones. The watch uses its own connection, which is
+    closed when the `with` block exits.
     """
 
     def __init__(self, watch: AsyncWatch) -> None:

@@ -14,9 +14,9 @@ from raftd.client.errors import CallError, Disconnected, TimedOut
 from raftd.client.origin import Origin
 from raftd.client.pool import Pool
 from raftd.client.position import Position
-from raftd.client.refusals import explain
 from raftd.client.retries import MAX_DELAY_S, OUTAGE_ERRORS, outage_delay
 from raftd.client.values import Change
+from raftd.errors import CallFailed
 
 
 class AsyncWatch:
@@ -28,8 +28,8 @@ class AsyncWatch:
         self._timeout = timeout
         self._connection: Connection | None = None
         """Carries the position's current call, which stays pending if the caller times out."""
-        self._question: Call[Origin] | None = None
-        """The pending call that identifies the node. The position's call follows it."""
+        self._question: Call[Any] | None = None
+        """The pending call that identifies or checks the node. The position's call follows it."""
         self._reply_due = pool.deadline(None)
         self._delay_s = 0.0
         self._is_reading = self._is_closed = self._is_reported = False
@@ -75,7 +75,7 @@ class AsyncWatch:
             self._question = origin.VERSION
             self._connection = await pool.begin(self._question, self._reply_due)
         if self._question is not None:
-            await self._identify(self._connection, self._question, seconds)
+            await self._examine(self._connection, self._question, seconds)
             return None
         page = position.newest() or position.next_call()  # None if the watch follows its stream
         stream = position.stream()
@@ -99,37 +99,40 @@ class AsyncWatch:
         self._is_reported = False
         return change
 
-    async def _identify(
-        self, connection: Connection, question: Call[Origin], seconds: float
-    ) -> None:
+    async def _examine(self, connection: Connection, question: Call[Any], seconds: float) -> None:
         """Wait briefly for the reply to `question`, and then send the next call."""
         pool = self._pool
         try:
-            reply = await connection.receive(pool.deadline(seconds))
-            node = question.answer(reply.parameters)
+            result = await _result_of(question, connection, pool.deadline(seconds))
         except TimedOut:
             self._reply_due.left()  # raises TimedOut if the reply is overdue
             return
-        except CallError as error:
-            failure = explain(error, question.method)
-            if isinstance(failure, OUTAGE_ERRORS):
-                raise failure from None
-            node = Origin()  # a node that cannot identify itself can still serve the watch
-        call: Call[Any]
-        if node.cluster_id is None and question is origin.VERSION:
-            call = self._question = origin.STATUS
-        else:
-            self._question = None
-            self._position.connected(node)
-            call = self._call_of_position()
+        if isinstance(result, OUTAGE_ERRORS):
+            raise result
+        self._question = self._next_question(question, result)
+        call = self._question or self._call_of_position()
         self._reply_due = pool.deadline(pool.timeout)
         await connection.send(call.method, call.parameters, self._reply_due, more=True)
 
+    def _next_question(self, answered: Call[Any], result: object) -> Call[Any] | None:
+        """Pass the result to the position, and return the next question, if there is one."""
+        if answered is origin.VERSION or answered is origin.STATUS:
+            # A node that cannot identify itself can still serve the watch.
+            node = result if isinstance(result, Origin) else Origin()
+            if node.cluster_id is None and answered is origin.VERSION:
+                return origin.STATUS
+            self._position.connected(node)
+        else:
+            self._position.checked(result)
+        check = self._position.next_check()
+        return None if check is None else self._with_timeout(check)
+
     def _call_of_position(self) -> Call[Any]:
         page = self._position.newest() or self._position.next_call()
-        if page is None:
-            return self._position.stream()
-        return replace(page, parameters=page.within(self._pool.timeout))
+        return self._position.stream() if page is None else self._with_timeout(page)
+
+    def _with_timeout(self, call: Call[Any]) -> Call[Any]:
+        return replace(call, parameters=call.within(self._pool.timeout))
 
     def __aiter__(self) -> Self:
         return self
@@ -156,3 +159,14 @@ class AsyncWatch:
 
     async def __aexit__(self, *_: object) -> None:
         await (self.aclose() if self._is_reading else self._disconnect())
+
+
+async def _result_of(call: Call[Any], connection: Connection, deadline: Deadline) -> object:
+    """Return the result of the pending call, or the exception for the node's refusal."""
+    try:
+        return call.answer((await connection.receive(deadline)).parameters)
+    except CallError as error:
+        try:
+            return call.refused(error)
+        except CallFailed as failure:
+            return failure

@@ -47,6 +47,15 @@ class World:
         await trio.sleep(seconds)
         self.nodes.cut("node1", is_cut=False)
 
+    async def with_nodes_off(self, action):
+        """Stop all nodes, call `action` with each data directory, and start them again."""
+        for name in self.nodes.cluster.hosts:
+            self.nodes.restart(name, 2, is_planned=False)
+        await trio.sleep(1)
+        for host in self.nodes.cluster.hosts.values():
+            action(host.directory)
+        await trio.sleep(6)
+
     async def connect(self, path, deadline):
         self.attempts += 1
         await trio.lowlevel.checkpoint()
