@@ -12,11 +12,15 @@ from binascii import Error, a2b_base64
 
 import click
 
-from raftd.client.protocol import MAX_MESSAGE_BYTES
+from raftd.client.limits import MAX_ENTRY_BYTES
 from raftd.ha.base.failure import Failure
 
-MAX_INPUT_BYTES = MAX_MESSAGE_BYTES
-"""The maximum size of a value read from a file or standard input. No call can carry more."""
+MAX_INPUT_BYTES = 2 * MAX_ENTRY_BYTES
+"""The maximum size of a file or of standard input. No node accepts more, even if it is base64."""
+_WRITE_LIMIT = (
+    "a key with its value, or a transaction, is limited by limits.entry_bytes, which is 2097152"
+    f" bytes by default and at most {MAX_ENTRY_BYTES}"
+)
 
 
 def argument(word: str, name: str, *, base64: bool) -> bytes:
@@ -32,21 +36,23 @@ def value(word: str | None, file: str | None, *, base64: bool) -> bytes:
     """
     if file is None and word is not None and word != "-":
         return argument(word, "VALUE", base64=base64)
-    data = _read(file if file is not None else "-")
+    data = read(file if file is not None else "-", MAX_INPUT_BYTES, _WRITE_LIMIT)
     return _decoded(data.strip(), file or "standard input") if base64 else data
 
 
-def _read(file: str) -> bytes:
+def read(file: str, max_bytes: int, limit: str) -> bytes:
+    """Read a file, or standard input for "-". Raises Failure, which states the `limit` if the input
+    has more than `max_bytes`."""
     try:
         if file == "-":
-            data = sys.stdin.buffer.read(MAX_INPUT_BYTES + 1) if sys.stdin is not None else b""
+            data = sys.stdin.buffer.read(max_bytes + 1) if sys.stdin is not None else b""
         else:
             with open(file, "rb") as stream:  # noqa: PTH123 - avoids importing pathlib
-                data = stream.read(MAX_INPUT_BYTES + 1)
+                data = stream.read(max_bytes + 1)
     except OSError as error:
         raise Failure(f"cannot read {file}: {error.strerror}") from None
-    if len(data) > MAX_INPUT_BYTES:
-        raise Failure(f"{file}: the value exceeds the limit of {MAX_INPUT_BYTES} bytes")
+    if len(data) > max_bytes:
+        raise Failure(f"{file}: too large: {limit}")
     return data
 
 

@@ -31,7 +31,10 @@ def duration(text: str, low: str = "1ms", high: str = "1d") -> float:
     try:
         seconds = float(text)  # also 1e-3
     except ValueError:
-        seconds = quantities.duration_s(text)  # click reports its ValueError
+        try:
+            seconds = quantities.duration_s(text)
+        except ValueError as error:
+            raise click.BadParameter(str(error)) from None
     if not quantities.duration_s(low) <= seconds <= quantities.duration_s(high):  # or it is NaN
         raise click.BadParameter(f"{text!r} is not a duration from {low} to {high}.")
     return seconds

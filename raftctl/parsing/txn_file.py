@@ -12,6 +12,7 @@ import click
 
 from raftctl.parsing import arguments
 from raftd.excerpt import excerpt
+from raftd.client.limits import TOO_DEEP
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import cut
@@ -56,7 +57,7 @@ def read(file: str, *, base64: bool) -> dict[str, Any]:
     except UnicodeDecodeError as error:
         message = f"{file} is not UTF-8 at byte {error.start}; save it as UTF-8"
     except RecursionError:
-        message = f"{file} is not JSON: it is nested too deeply"
+        message = f"{file} is nested too deeply: {TOO_DEEP}"
     except ValueError:
         message = f"{file} is not JSON: a number is too large"
     raise Failure(message, ExitCode.USAGE)

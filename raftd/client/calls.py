@@ -6,11 +6,12 @@
 from __future__ import annotations
 
 from binascii import a2b_base64, b2a_base64
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
 from raftd.client.errors import CallError, ProtocolViolation
+from raftd.client.limits import MAX_DEPTH, TOO_DEEP
 from raftd.client.protocol import KV, LEASES, daemon_timeout_ms
 from raftd.client.refusals import explain
 from raftd.client.values import (
@@ -31,6 +32,7 @@ from raftd.client.values import (
     Txn,
     Written,
 )
+from raftd.errors import Invalid
 
 T = TypeVar("T")
 Parameters = dict[str, Any]
@@ -133,7 +135,18 @@ def watch(key: Text, *, prefix: bool, after: int | None) -> Call[Change]:
     return Call(f"{KV}.Watch", _specified(key=wire(key), prefix=prefix, after=after), _change)
 
 
+def check_depth(operations: Iterable[Operation]) -> None:
+    """Raise Invalid if transactions are nested so deeply that recursive code must not read them."""
+    for _ in range(MAX_DEPTH + 1):
+        nested = [operation for operation in operations if isinstance(operation, Txn)]
+        if not nested:
+            return
+        operations = [inner for outer in nested for inner in (*outer.then, *outer.otherwise)]
+    raise Invalid(TOO_DEEP)
+
+
 def txn(transaction: Txn) -> Call[Outcome]:
+    check_depth([transaction])
     changes = _changes(transaction)
     return Call(f"{KV}.Txn", _transaction(transaction), _outcome, changes=changes)
 

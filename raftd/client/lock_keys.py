@@ -32,6 +32,8 @@ async def check(pool: Pool, operations: Iterable[Operation], timeout: float | No
 
 def checks(operations: Iterable[Operation]) -> list[Call[None]]:
     """Return the calls that check the operations. Most operations need none."""
+    operations = list(operations)
+    calls.check_depth(operations)
     deletions = list(_deletions(operations))
     prefixes = [as_bytes(deletion.key) for deletion in deletions if deletion.prefix]
     keys = [as_bytes(deletion.key) for deletion in deletions if not deletion.prefix]

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from raftd import errors
-from raftd.client import protocol
+from raftd.client import limits, protocol
 from raftd.client.errors import CallError
 
 OUTCOME_HINT = "the write may still take effect: read the key before you try again"
@@ -42,6 +42,16 @@ def _unknown_method(reply: _Fields) -> errors.CallFailed:
     return errors.Refused(f"the daemon does not support {reply['method']}: upgrade and restart it")
 
 
+def _rejected_call(reply: _Fields) -> errors.CallFailed:
+    message = limits.rejected_call(reply)
+    if not reply.number("entry_bytes"):
+        return errors.CallFailed(message)
+    # The node has stopped reading the call, so the size is only what it had received.
+    error = errors.TooLarge(reply.number("size"), reply.number("entry_bytes"))
+    error.args = (message,)
+    return error
+
+
 _EXCEPTIONS: dict[str, Callable[[_Fields], errors.CallFailed]] = {
     "NoQuorum": lambda reply: errors.NoQuorum(
         f"no quorum: {reply['reason']}; run `raftctl status` to check the members"
@@ -57,8 +67,9 @@ _EXCEPTIONS: dict[str, Callable[[_Fields], errors.CallFailed]] = {
     "NotPermitted": lambda reply: errors.NotPermitted(f"not permitted: {reply['reason']}"),
     "Lost": lambda reply: errors.LeaseLost(reply.number("lease"), str(reply["reason"])),
     protocol.INVALID_PARAMETER: lambda reply: errors.Invalid(
-        f"the daemon rejected the parameter {reply['parameter']} of {reply['method']}"
+        limits.rejected_parameter(reply["parameter"], reply["method"])
     ),
+    protocol.PROTOCOL_ERROR: _rejected_call,
     protocol.TOO_MANY_CONNECTIONS: lambda reply: errors.Busy(
         f"busy: the daemon has reached its limit of {reply['limit']} connections"
         " (limits.connections); nothing was changed: try again later"

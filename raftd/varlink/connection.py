@@ -137,7 +137,7 @@ class Connection:
                 if self._pending:
                     count = self._begin_some()
             except Malformed as error:
-                self._refuse_bytes(str(error))
+                self._refuse(CallError(protocol.PROTOCOL_ERROR, error.parameters))
             except OutOfMemory:
                 reason = "too many concurrent large calls"
                 self._refuse(CallError(protocol.BUSY, {"reason": reason}))

@@ -78,7 +78,8 @@ class Incoming:
     def check_size(self, size: int) -> None:
         """Raise Malformed if `size` exceeds the limit for one call."""
         if size > self._limits.message_bytes:
-            raise Malformed(f"a call exceeds the limit of {self._limits.message_bytes} bytes")
+            reason = f"a call exceeds the limit of {self._limits.message_bytes} bytes"
+            raise Malformed(reason, size=size, entry_bytes=self._limits.entry_bytes)
 
     @property
     def has_part(self) -> bool:

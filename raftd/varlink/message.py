@@ -20,6 +20,11 @@ MALFORMED = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 class Malformed(Exception):
     """The bytes are not a Varlink call; the message says why. The connection must end."""
 
+    def __init__(self, reason: str, **details: int) -> None:
+        super().__init__(reason)
+        self.parameters = {"reason": reason, **details}
+        """The parameters of the ProtocolError."""
+
 
 class Message(msgspec.Struct):
     """A call. Unknown fields are ignored, as Varlink requires."""

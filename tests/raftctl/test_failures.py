@@ -101,7 +101,7 @@ _REASON = {"reason": "because"}
             "io.raftd.Node.ProtocolError",
             _REASON,
             1,
-            "the daemon rejected the call: because; it may be a different version",
+            "the daemon rejected the call: because",
         ),
         (
             "status",

@@ -25,6 +25,8 @@ from raftd.ha.base.text import clean, readable
 from raftd.ha.cluster import encoding
 
 _HEADS = (Column("CLIENT"), Column("CREDENTIALS"), Column("RIGHTS"))
+_MAX_INPUT_BYTES = 4096
+"""How much is read for a password."""
 _ADD = "raftctl clients add patroni patroni.pem --write /service/"
 _CA = "raftctl clients ca > ca.pem"
 
@@ -190,7 +192,8 @@ def _read_password(name: str) -> str:
         prompt = f"Password for {name} (it is not shown)"
         text: str = click.prompt(prompt, hide_input=True, confirmation_prompt=True, err=True)
     else:
-        text = arguments.value("-", None, base64=False).decode("utf-8-sig", "surrogateescape")
+        data = arguments.read("-", _MAX_INPUT_BYTES, "a password has 1 to 72 bytes")
+        text = data.decode("utf-8-sig", "surrogateescape")
         text = text.removesuffix("\n").removesuffix("\r")
     if not text or re.search("[\0\r\n\ud800-\udfff]", text):
         raise Failure("the password must be one non-empty line of UTF-8 text", ExitCode.USAGE)

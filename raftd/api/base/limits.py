@@ -47,6 +47,8 @@ class Limits(msgspec.Struct, frozen=True):
     message_bytes: int = MAX_MESSAGE_BYTES
     """The maximum size of one call. A connection is not read while its pending calls and unsent
     replies add up to this size."""
+    entry_bytes: int = 2 << 20
+    """The maximum size of a command. The node enforces it, and a refused call only reports it."""
     in_flight: int = 1024
     """The maximum number of pending calls on one connection."""
     pipelined: int = 8192
@@ -67,7 +69,7 @@ class Limits(msgspec.Struct, frozen=True):
         """Return limits with which a command of `entry_bytes` fits into a call. One that is a
         little larger is still read, and answered with TooLarge."""
         message_bytes = max(MAX_MESSAGE_BYTES, 2 * entry_bytes + (64 << 10))
-        return cls(connections=connections, message_bytes=message_bytes)
+        return cls(connections=connections, message_bytes=message_bytes, entry_bytes=entry_bytes)
 
 
 class OutOfMemory(Exception):

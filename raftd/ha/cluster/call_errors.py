@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from raftd import __version__
-from raftd.client import errors, protocol
+from raftd.client import errors, limits, protocol
 from raftd.errors import Busy, CallFailed, Invalid, NoQuorum, NotPermitted, Refused
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -174,10 +174,7 @@ _MESSAGES: dict[str, _Entry] = {
         ExitCode.NOT_FOUND,
     ),
     f"{_SNAPSHOTS}.NoSuchState": (_no_such_state, ExitCode.NOT_FOUND),
-    protocol.PROTOCOL_ERROR: (
-        lambda p: f"the daemon rejected the call: {p['reason']}; it may be a different version",
-        ExitCode.FAILED,
-    ),
+    protocol.PROTOCOL_ERROR: (lambda p: limits.rejected_call(p.error.parameters), ExitCode.FAILED),
     protocol.TOO_MANY_CONNECTIONS: (
         lambda p: (
             f"busy: the daemon has reached its limit of {p['limit']} connections"
@@ -190,7 +187,7 @@ _MESSAGES: dict[str, _Entry] = {
         ExitCode.NOT_PERMITTED,
     ),
     protocol.INVALID_PARAMETER: (
-        lambda p: f"the daemon rejected the parameter {p['parameter']} of {p.method}",
+        lambda p: limits.rejected_parameter(p["parameter"], p.method),
         ExitCode.USAGE,
     ),
     protocol.METHOD_NOT_FOUND: (_not_known, ExitCode.FAILED),

@@ -65,7 +65,8 @@ def test_a_value_from_a_file(daemon: FakeDaemon, raftctl: Raftctl, tmp_path: Pat
 def test_an_endless_value_is_not_read_to_its_end(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     result = raftctl("kv", "put", "k", "--file", "/dev/zero")
     assert (result.code, daemon.calls) == (1, [])
-    assert result.err == "raftctl: /dev/zero: the value exceeds the limit of 4194304 bytes\n"
+    assert result.err.startswith("raftctl: /dev/zero: too large: a key with its value")
+    assert "limits.entry_bytes, which is 2097152 bytes by default" in result.err
 
 
 def test_keys_and_values_can_be_given_and_printed_in_base64(

@@ -96,6 +96,7 @@ async def test_a_call_over_the_limit_is_refused(path: Path, node: FakeNode, exce
         if excess > 0:
             assert reply is not None
             assert reply["parameters"]["reason"] == "a call exceeds the limit of 300000 bytes"
+            assert reply["parameters"]["entry_bytes"] == Limits().entry_bytes
             assert await client.receive() is None
 
 

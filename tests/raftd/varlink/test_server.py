@@ -294,7 +294,7 @@ def test_memory_is_shared() -> None:
 
 
 def test_limits_leave_room_for_an_entry_in_base64() -> None:
-    assert Limits.for_entries(1 << 20, 7) == Limits(connections=7)
+    assert Limits.for_entries(1 << 20, 7) == Limits(connections=7, entry_bytes=1 << 20)
     assert Limits.for_entries(16 << 20, 7).message_bytes > (16 << 20) * 4 / 3
 
 
