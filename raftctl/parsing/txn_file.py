@@ -11,8 +11,8 @@ from typing import Any
 import click
 
 from raftctl.parsing import arguments
-from raftd.excerpt import excerpt
 from raftd.client.limits import TOO_DEEP
+from raftd.excerpt import excerpt
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import cut

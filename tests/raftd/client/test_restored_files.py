@@ -135,7 +135,9 @@ async def test_a_mirror_follows_outages_and_restores(world, seed):
         for _ in range(rng.choice([1, 15])):
             key = rng.choice(["other", f"k/{rng.randrange(4)}"])
             with suppress(CallFailed):
-                await (client.put(key, str(rng.random())) if rng.randrange(3) else client.delete(key))
+                await (
+                    client.put(key, str(rng.random())) if rng.randrange(3) else client.delete(key)
+                )
 
     async with after_backup(world) as client:
         changes = client.watch("k/", prefix=True, current=True, timeout=8)
