@@ -34,7 +34,7 @@ MEMORY = 10
 
 SAVE_AND_COMPARE = (
     "Either side can have writes that the other lacks, so delete no data before you have saved and"
-    ' compared both: follow "If the old hosts start again" in operations/members.md in the manual'
+    ' compared both: follow "If a member runs twice" in operations/members.md in the manual'
 )
 
 Probe = Callable[[str, CloneRequest, float, str | None], Awaitable[Start | None]]
