@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import re
+import runpy
 import tomllib
+
+import pytest
+from packaging.version import Version
 
 from tests.project.lock_files import BENCH, BUILD, DEVELOP, PACKAGING, RUN, pins
 from tests.support.paths import REPOSITORY
@@ -20,6 +24,17 @@ def test_the_lock_files_agree_and_have_all_dependencies() -> None:
     assert pins(RUN).items() <= pins(DEVELOP).items(), "developers run what users run"
     assert pins(BUILD).items() <= pins(DEVELOP).items()
     assert pins(BUILD).keys() == {"pip", "setuptools"}
+
+
+def test_each_runtime_dependency_has_a_lower_bound_that_the_lock_files_satisfy() -> None:
+    project = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())["project"]
+    lower_bounds = runpy.run_path(str(PACKAGING / "lower_bounds.py"))["lower_bounds"]
+    bounds = lower_bounds(project["dependencies"])
+    for versions in map(pins, (RUN, DEVELOP)):
+        for name, bound in bounds.items():
+            assert Version(versions[name]) >= Version(bound), name
+    with pytest.raises(ValueError, match="needs a lower bound"):
+        lower_bounds(["trio"])
 
 
 def test_the_tools_of_the_manual_change_no_other_version() -> None:
