@@ -6,12 +6,12 @@
 from __future__ import annotations
 
 from binascii import a2b_base64, b2a_base64
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
 from raftd.client.errors import CallError, ProtocolViolation
-from raftd.client.limits import MAX_DEPTH, TOO_DEEP
+from raftd.client.nesting import check_depth
 from raftd.client.protocol import KV, LEASES, daemon_timeout_ms
 from raftd.client.refusals import explain
 from raftd.client.values import (
@@ -32,7 +32,6 @@ from raftd.client.values import (
     Txn,
     Written,
 )
-from raftd.errors import Invalid
 
 T = TypeVar("T")
 Parameters = dict[str, Any]
@@ -133,16 +132,6 @@ def history(key: Text, *, prefix: bool, before: int | None, limit: int | None) -
 def watch(key: Text, *, prefix: bool, after: int | None) -> Call[Change]:
     """Build the call that starts a watch. Each reply has one change, or only reports progress."""
     return Call(f"{KV}.Watch", _specified(key=wire(key), prefix=prefix, after=after), _change)
-
-
-def check_depth(operations: Iterable[Operation]) -> None:
-    """Raise Invalid if transactions are nested so deeply that recursive code must not read them."""
-    for _ in range(MAX_DEPTH + 1):
-        nested = [operation for operation in operations if isinstance(operation, Txn)]
-        if not nested:
-            return
-        operations = [inner for outer in nested for inner in (*outer.then, *outer.otherwise)]
-    raise Invalid(TOO_DEEP)
 
 
 def txn(transaction: Txn) -> Call[Outcome]:

@@ -14,6 +14,7 @@ from functools import partial
 
 from raftd.client import calls
 from raftd.client.calls import Call, Parameters
+from raftd.client.nesting import check_depth
 from raftd.client.pool import Pool
 from raftd.client.protocol import KV, LEASES
 from raftd.client.values import Delete, Operation, Text, Txn
@@ -33,7 +34,7 @@ async def check(pool: Pool, operations: Iterable[Operation], timeout: float | No
 def checks(operations: Iterable[Operation]) -> list[Call[None]]:
     """Return the calls that check the operations. Most operations need none."""
     operations = list(operations)
-    calls.check_depth(operations)
+    check_depth(operations)
     deletions = list(_deletions(operations))
     prefixes = [as_bytes(deletion.key) for deletion in deletions if deletion.prefix]
     keys = [as_bytes(deletion.key) for deletion in deletions if not deletion.prefix]

@@ -315,7 +315,7 @@ def test_each_command_imports_only_what_it_needs(daemon: FakeDaemon, words: str)
     assert not packages & slow
     assert "raftd.ha.cluster.responses" not in imported
     ours = {name for name in imported if re.match(r"raftd\.(?!ha\b)", name)}
-    parts = ("blocking", "connection", "deadline", "discovery", "errors", "protocol")
+    parts = ("blocking", "connection", "deadline", "discovery", "errors", "limits", "protocol")
     records = {"keys"}
     if words.startswith("status"):
         records |= {"clocks", "reboots", "finding_codes"}

@@ -154,7 +154,7 @@ def test_all_false_comparisons_of_a_file_are_reported(daemon: FakeDaemon, raftct
         (("--delete-prefix", ""), "", "An empty PREFIX would remove all keys."),
         (("--put", "k"), "", "Option '--put' requires 2 arguments."),
         (("-",), "nonsense", "- is not JSON: "),
-        (("-",), "[" * 100_000, "- is not JSON: "),
+        (("-",), "[" * 100_000, "- is nested too deeply: at most 8 transactions"),
         (("-",), "[]", '-: expected one object with "compare", "then" and "otherwise"'),
         (("-",), '{"if": []}', '-: unknown field "if"; did you mean "compare"?'),
     ],

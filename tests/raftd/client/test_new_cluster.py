@@ -11,6 +11,8 @@ import pytest
 import trio
 
 from raftd.client import CallFailed, Client, SessionLost, TimedOut, deadline, leases, locks
+from raftd.client.origin import VERSION
+from raftd.client.position import Position
 from tests.raftd.client.answers import change, event, item, keys
 from tests.raftd.client.outages import OUTAGES, World
 from tests.support.fake_daemon import SILENCE, Error, FakeDaemon, Raw, Stream
@@ -140,6 +142,14 @@ def test_only_a_different_id_causes_a_resync(daemon, nodes, is_new) -> None:
         *earlier, last = (next(changes) for _ in nodes)
     assert not any(each.resync for each in earlier)
     assert (last.resync, last.revision) == ((True, 3) if is_new else (False, 10 + len(nodes)))
+
+
+def test_a_new_node_id_causes_a_resync_even_before_the_revision_exists() -> None:
+    position = Position("k", prefix=False, after=10, current=False)
+    for node_id in "112":
+        assert position.next_call() is None
+        position.connected(VERSION.answer({"cluster_id": "a", "node_id": node_id}))
+    assert position.next_call() is not None
 
 
 def test_a_resync_does_not_mix_the_keys_of_two_clusters(client, daemon) -> None:
