@@ -18,6 +18,7 @@ PIP_COMPILE = $(BIN)/pip-compile --quiet $(UPGRADE) --generate-hashes --allow-un
 
 .PHONY: help demo check fix test test-short clean \
 	test-long test-all test-mutations test-explore test-stalls test-upgrade test-clients test-model \
+	test-lower-bounds \
 	test-power simulate test-system test-system-all test-chaos test-soak test-damage test-fence \
 	test-disks test-shared-disk test-arm64 bench bench-growth bench-stress bench-failover bench-pacemaker \
 	docs picture deb release release-check lock
@@ -41,6 +42,8 @@ Longer tests:
   test-stalls      Freeze the processes of other tests at random times.
                    TARGET=test or TESTS=FILES, SEED= EVERY=15
   test-upgrade     Upgrade real nodes of the earlier releases.
+  test-lower-bounds
+                   Test with the oldest allowed dependencies. TESTS=FILES
   test-clients     Test the etcd port with real clients. QUICK=1
   test-model       Check the models of commit promises and sessions. ONLY=
   test-power       Simulate power cuts under real nodes (as root). COUNT=
@@ -123,6 +126,18 @@ TARGET ?= test
 test-stalls: $(VENV)/dev.stamp
 	$(BIN)/python -m tests.support.stalls $(call option,SEED,seed) $(call option,EVERY,every) -- \
 		$(if $(TESTS),$(PYTEST) $(TESTS),make --no-print-directory $(TARGET))
+
+# The oldest versions that pyproject.toml allows, in an environment of their own (needs the network).
+OLDEST := build/lower-bounds
+OLDEST_TESTS := tests/raftctl $(addprefix tests/raftd/,client config etcd http metrics varlink wire)
+test-lower-bounds: $(VENV)/run.stamp
+	rm -rf $(OLDEST)
+	$(PYTHON) packaging/bootstrap.py $(OLDEST)
+	$(OLDEST)/bin/python packaging/lower_bounds.py > $(OLDEST)/requirements.txt
+	PYTHONWARNINGS=ignore $(OLDEST)/bin/python -I -m pip install --quiet --no-build-isolation \
+		-r $(OLDEST)/requirements.txt -e .
+	$(OLDEST)/bin/python -m pytest $(UNBOOTED) --ignore tests/project -m smoke
+	$(OLDEST)/bin/python -m pytest -n $(WORKERS) --dist loadgroup -m 'not long' $(or $(TESTS),$(OLDEST_TESTS))
 
 test-upgrade: $(VENV)/dev.stamp
 	$(PYTEST) tests/compatibility/upgrade/live

@@ -103,7 +103,7 @@ def message(event: MemberEvent) -> str | None:
         "started": f"raftd started on {node}{_STARTS.get(event.reason, '')}",
         "stopping": f"raftd on {node} received a stop request",
         "failed": f"raftd on {node} exited with an error: {event.text}",
-        "clone": f"{node} saw {event.text} start while the original was running; the copy exited",
+        "clone": f"{node} saw {event.text} while another instance of that member was running",
         "repaired": f"{node} repaired corrupt data ({event.text})",
         "disk-problem": f"the disk of {node} ({event.text}) {trouble}",
         "disk-recovered": f"the disk of {node} accepts writes again, after {long}",
