@@ -23,6 +23,8 @@ from raftd.storage.files import REAL_FILES
 
 _AUTHORITY = "port-authority"
 """The file of raftd.http.own_certificate, which only a node with an etcd port imports."""
+_ON_DISK = REAL_FILES.uncached()
+"""For the files that raftd.storage.verification does not cover."""
 _FILES = ("lock", "node-id", "peers", "standing", "keys", "hard-state")
 _DIRECTORIES = ("", "wal", "snapshots", "state", "sessions")
 _RUNBOOK = 'follow "Data files were deleted" in troubleshooting/runbooks.md in raftd\'s manual'
@@ -46,7 +48,8 @@ def facts(
     try:
         lost.extend(disk.losses())
         if keys.keyring.roster is not None:
-            lost.extend(losses.of_document(keys.path, lambda: KeyStore(disk.path).load().roster))
+            stored = KeyStore(disk.path, _ON_DISK)
+            lost.extend(losses.of_document(keys.path, lambda: stored.load().roster))
     except (OSError, StorageFailed):
         if not (lost or denied):
             raise
@@ -68,7 +71,7 @@ def facts(
         yield Fact("data-deleted", cause, f"systemctl restart raftd@{name}")
     elif has_authority and authority.exists():
         for why in losses.of_document(
-            authority, lambda: document.read(REAL_FILES, authority, _AUTHORITY, dict)
+            authority, lambda: document.read(_ON_DISK, authority, _AUTHORITY, dict)
         ):
             advice = f"Restore it from a copy, or delete it and run `raftctl restart`. {_NEW_CA}"
             yield next_start.fails(f"{why}. {advice}", f"rm {quote(str(authority))}")

@@ -1,4 +1,4 @@
-"""`Damage` describes corrupt data that a running node has found in its log or its snapshot."""
+"""`Damage` describes corrupt data that a running node has found in its files."""
 
 from __future__ import annotations
 
@@ -29,6 +29,11 @@ class Damage(msgspec.Struct, frozen=True):
     @property
     def is_in_snapshot(self) -> bool:
         return self.file.suffix in {".snap", ".meta"}
+
+    @property
+    def is_in_small_file(self) -> bool:
+        """Whether the file is the hard state or a document of the directory, such as `node-id`."""
+        return not self.file.suffix
 
     def __str__(self) -> str:
         if self.offset is None:

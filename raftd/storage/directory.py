@@ -172,6 +172,8 @@ class Directory:
         self._node_id = path / "node-id"
         self._peers = path / "peers"
         self._standing = path / "standing"
+        self.documents = (self._node_id, self._peers, self._standing)
+        """The name of each of these files is also the kind of its document."""
         if make:
             self._make_directory(path)
         elif not self._exists():
@@ -238,7 +240,7 @@ class Directory:
     def settle(self) -> None:
         """Sync the directory, so that the files just read are durable. Remove temporary files."""
         self._files.fsync_dir(self.path)
-        for path in (self._node_id, self._peers, self._standing):
+        for path in self.documents:
             document.remove_if_exists(self._files, path.with_name(path.name + ".tmp"))
 
     def close(self) -> None:

@@ -277,8 +277,31 @@ class Disk:
             yield from found if self._snapshots.newest is newest else ()
 
     def verification(self) -> Verification:
-        """Prepare a check of the log's files and the snapshot. This call accesses no file."""
-        return Verification(self._files, self._wal, self._snapshots, self._writing, self._health)
+        """Prepare a check of the files that a start needs. This call accesses no file."""
+        return Verification(
+            self._files,
+            directory=self._directory,
+            hard_state=self._hard_state,
+            wal=self._wal,
+            snapshots=self._snapshots,
+            no_save=self._writing,
+            health=self._health,
+        )
+
+    def rewrite_small_files(self, files: Collection[Path]) -> None:
+        """Write the hard state and the documents among `files` again, from memory. All other
+        files are ignored. Raises DiskFull, StorageFailed."""
+        directory = self._directory
+        with self._peers_lock, self._changing("write", directory.path):
+            if directory.path / "peers" in files:
+                directory.store_peers(self._peers)
+            if directory.path / "standing" in files:
+                directory.store_standing(self._standing)
+        with self._writing, self._saving:
+            if directory.path / "node-id" in files:
+                directory.store(self._document)
+            if directory.hard_state in files:
+                self._hard_state.repair()
 
     def retire_segments(self, files: Collection[Path]) -> int:
         """Stop appending to the segments at `files`. Returns the index up to which `compact` must

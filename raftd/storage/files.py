@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import errno
 import fcntl
+import mmap
 import os
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
@@ -20,6 +21,10 @@ from raftd.open_files import is_at, with_retries
 PRIVATE = 0o700
 _ZEROS = bytes(64 << 10)
 """Linux may cache a write as one folio, then walk all its blocks for each later small write."""
+_ALIGNMENT = 64 << 10
+"""A direct read must cover whole blocks. No disk or file system has larger blocks than this."""
+_DIRECT_BYTES = 256 << 10
+"""The size of the largest direct read. A write to the same file has to wait for the read."""
 
 
 @contextmanager
@@ -111,7 +116,11 @@ class Files(ABC):
         return True
 
     def drop_cache(self, handle: int, size: int) -> None:  # noqa: B027 - optional
-        """Make the next reads of the file's first `size` bytes come from the disk."""
+        """Remove the file's first `size` bytes from the page cache, as far as possible."""
+
+    def uncached(self) -> Files:
+        """Return the same files for reading from the disk, without the page cache."""
+        return self
 
     def read_all(self, handle: int, size: int, offset: int) -> bytes:
         """Return `size` bytes, fewer only at the file's end."""
@@ -245,6 +254,32 @@ class RealFiles(Files):
 
     def drop_cache(self, handle: int, size: int) -> None:
         os.posix_fadvise(handle, 0, size, os.POSIX_FADV_DONTNEED)
+
+    def uncached(self) -> Files:
+        return _DirectFiles()
+
+
+class _DirectFiles(RealFiles):
+    """Opens files only for reading, with O_DIRECT (see open(2))."""
+
+    def open(self, path: Path) -> int:
+        try:
+            return _open(path, os.O_RDONLY | os.O_DIRECT)
+        except OSError as error:
+            if error.errno != errno.EINVAL:
+                raise
+        # Before Linux 6.6, tmpfs refuses the flag. It has no disk behind its cache.
+        return _open(path, os.O_RDONLY)
+
+    def pread(self, handle: int, size: int, offset: int) -> bytes:
+        skipped = offset % _ALIGNMENT
+        blocks = (skipped + size) // _ALIGNMENT + 1
+        # The buffer must be aligned too, and a mapping begins at a page. btrfs reads from the cache
+        # instead if the buffer's pages do not exist yet.
+        flags = mmap.MAP_PRIVATE | mmap.MAP_POPULATE
+        with mmap.mmap(-1, min(blocks * _ALIGNMENT, _DIRECT_BYTES), flags) as buffer:
+            count = os.preadv(handle, [buffer], offset - skipped)
+            return buffer[skipped : min(count, skipped + size)]
 
 
 def _open(path: Path, flags: int) -> int:

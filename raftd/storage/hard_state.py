@@ -34,6 +34,7 @@ from zlib import crc32
 
 from raftd.raft.persistent import HardState
 from raftd.storage import losses
+from raftd.storage.damage import UNREADABLE
 from raftd.storage.document import remove_if_exists
 from raftd.storage.errors import (
     DirectoryDamaged,
@@ -46,6 +47,7 @@ from raftd.storage.files import Files, naming
 SECTOR = 512
 SLOT_OFFSETS = (0, 4096)
 FILE_SIZE = 8192
+_PAGE = 4096
 MAGIC = b"raftdhst"
 VERSION = 1
 MAX_NAME = 255 - 1
@@ -136,6 +138,26 @@ class HardStateFile:
         is_replaced = not files.is_at(self._handle, self._path)
         return losses.of_file(files, self._path, sizes, is_replaced=is_replaced)
 
+    def corrupt_slots(self) -> list[int]:
+        """Return the offsets of the slots that are corrupt on the disk. Any thread may call this,
+        but the result is reliable only while no save is running. Raises OSError."""
+        if not self._files.is_at(self._handle, self._path):
+            return []  # `losses` reports this
+        files = self._files.uncached()
+        handle = files.open(self._path)
+        try:
+            return [offset for offset in SLOT_OFFSETS if _is_corrupt(files, handle, offset)]
+        finally:
+            files.close(handle)
+
+    def repair(self) -> None:
+        """Write the state into the corrupt slots, durably."""
+        # The kernel would have to read the old page in order to change only a part of it.
+        page = encode(self._sequence, self.value).ljust(_PAGE, b"\0")
+        with naming(self._path):
+            for offset in self.corrupt_slots():
+                self._copy(page, offset)
+
     def close(self) -> None:
         self._files.close(self._handle)
 
@@ -150,7 +172,7 @@ class HardStateFile:
 
     def _read(self, offset: int) -> tuple[int, HardState] | None:
         slot = self._files.read_all(self._handle, SECTOR, offset)
-        if len(slot) < SECTOR or crc32(slot[:_CRC_AT]) != int.from_bytes(slot[_CRC_AT:], "little"):
+        if not _has_valid_checksum(slot):
             return None
         magic, version, sequence, term, length = _SLOT.unpack_from(slot)
         if magic != MAGIC:
@@ -167,6 +189,19 @@ class HardStateFile:
         except UnicodeDecodeError:
             return None
         return sequence, HardState(term, name)
+
+
+def _has_valid_checksum(slot: bytes) -> bool:
+    return len(slot) == SECTOR and crc32(slot[:_CRC_AT]) == int.from_bytes(slot[_CRC_AT:], "little")
+
+
+def _is_corrupt(files: Files, handle: int, offset: int) -> bool:
+    try:
+        return not _has_valid_checksum(files.read_all(handle, SECTOR, offset))
+    except OSError as error:
+        if error.errno not in UNREADABLE:
+            raise
+        return True
 
 
 def encode(sequence: int, state: HardState) -> bytes:

@@ -1,4 +1,4 @@
-"""`Verification` checks the log and the snapshot of a running node, in small steps.
+"""`Verification` checks the log, the snapshot and the small files of a running node, in steps.
 
 It finds the corruption that would make the next start fail. Get one from `Disk.verification`, call
 `step` from worker threads until it returns False, and then call `close`. It changes nothing, and
@@ -9,13 +9,15 @@ does not depend on the node being idle:
   segment's end while no save is running.
 * A fault counts only if its file is still in use afterwards, because compaction deletes files.
 
-Each file is first dropped from the page cache, which would hide a fault on the disk.
+The page cache would hide a fault on the disk, so all reads bypass it. The pages that saves need
+stay cached. Other pages are dropped first, because a file system may serve even direct reads from
+the cache, as btrfs does for compressed data.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Generator
-from contextlib import AbstractContextManager, closing
+from contextlib import AbstractContextManager, closing, suppress
 from functools import partial
 from pathlib import Path
 
@@ -23,8 +25,10 @@ from raftd.raft.persistent import SnapshotMetadata
 from raftd.storage import document
 from raftd.storage.change import DiskHealth
 from raftd.storage.damage import Damage, raise_if_unreadable
+from raftd.storage.directory import Directory
 from raftd.storage.errors import DirectoryDamaged, DirectoryMismatch
 from raftd.storage.files import Files
+from raftd.storage.hard_state import HardStateFile
 from raftd.storage.scan import PIECE, Scan
 from raftd.storage.segment import SECTOR, Segment
 from raftd.storage.snapshots import KIND, SnapshotReader, Snapshots
@@ -43,12 +47,17 @@ class Verification:
     def __init__(
         self,
         files: Files,
+        *,
+        directory: Directory,
+        hard_state: HardStateFile,
         wal: Wal,
         snapshots: Snapshots,
         no_save: AbstractContextManager[bool],
         health: DiskHealth,
     ) -> None:
-        self._files = files
+        self._files = files.uncached()
+        self._directory = directory
+        self._hard_state = hard_state
         self._wal = wal
         self._snapshots = snapshots
         self._no_save = no_save
@@ -91,6 +100,8 @@ class Verification:
             file = self._snapshots.path_of(snapshot, "snap")
             steps = self._check_snapshot(file, snapshot)
             yield from self._check_file(file, snapshot.size, steps, self._is_snapshot_in_use)
+        self._check_documents()
+        self._check_hard_state()
 
     def _is_in_log(self, segment: Segment) -> bool:
         return segment in self._wal.segments_in_use()
@@ -128,7 +139,6 @@ class Verification:
                 stop = min(start + PIECE, segment.header.size)
                 self._check_unused(segment, handle, start, stop)
                 yield stop - start
-            self._files.drop_cache(handle, cached)
         finally:
             scan.release()
 
@@ -169,7 +179,6 @@ class Verification:
             reader.drop_cache()
             for offset in range(0, metadata.size, PIECE):
                 yield len(reader.read(offset, PIECE))
-            reader.drop_cache()
 
     def _check_metadata(self, file: Path, metadata: SnapshotMetadata) -> None:
         try:
@@ -180,6 +189,32 @@ class Verification:
             raise DirectoryDamaged(file, "the file is missing")
         if (stored.size, stored.checksum) != (metadata.size, metadata.checksum):
             raise DirectoryDamaged(file, "the file describes another snapshot")
+
+    # ---- the small files; raftd.storage.losses reports those that were deleted or replaced
+
+    def _check_documents(self) -> None:
+        for file in self._directory.documents:
+            try:
+                with suppress(FileNotFoundError, DirectoryMismatch):
+                    self._check_document(file)
+            except DirectoryDamaged as error:
+                self.damage.append(Damage.of(error))
+
+    def _check_document(self, file: Path) -> None:
+        try:
+            document.read(self._files, file, file.name, dict)
+        except OSError as error:
+            raise_if_unreadable(error, file)
+            raise
+
+    def _check_hard_state(self) -> None:
+        if not self._hard_state.corrupt_slots():
+            return
+        with self._no_save:
+            offsets = self._hard_state.corrupt_slots()
+        if offsets:
+            reason = "a copy of the term and vote is corrupt"
+            self.damage.append(Damage(self._directory.hard_state, reason, offsets[0]))
 
 
 def _check_frames(scan: Scan, used: int) -> Steps:

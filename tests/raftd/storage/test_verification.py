@@ -11,7 +11,7 @@ import pytest
 
 from raftd.raft.persistent import HardState
 from raftd.storage import verification
-from raftd.storage.disk import DirectoryDamaged, Disk, DiskFull, StorageFailed
+from raftd.storage.disk import DirectoryDamaged, Disk, DiskFull, Standing, StorageFailed
 from tests.raftd.storage.node import entries, metadata, open_disk
 from tests.raftd.storage.simulation import SimulatedFiles
 
@@ -245,7 +245,8 @@ def test_unreadable_sectors_are_damage_for_every_kind_of_read() -> None:
     noted = []
     disk.on_damage = noted.append
     fail_reads(files, errno.EIO)
-    assert len(verify(disk)) == len(disk.segments()) + 1
+    others = ("the snapshot", "node-id", "peers", "hard-state")
+    assert len(verify(disk)) == len(disk.segments()) + len(others)
     with pytest.raises(DirectoryDamaged, match="cannot be read"):
         disk.read(1, 1, 100)
     with pytest.raises(DirectoryDamaged, match="cannot be read"):
@@ -275,3 +276,41 @@ def test_a_snapshot_that_is_sent_in_chunks_is_verified_by_the_last_chunk(offsets
     with pytest.raises(DirectoryDamaged, match="checksum mismatch"):
         disk.read_snapshot(1000, 1000)
     assert [damage.file for damage in noted] == [disk.snapshot_file]
+
+
+def with_page_cache(files: SimulatedFiles) -> SimulatedFiles:
+    """Make `files` a page cache, and return the disk behind it, which has the same contents."""
+    on_disk = SimulatedFiles(
+        {path: None if file.directory else bytes(file.content) for path, file in files.seen.items()}
+    )
+    files.uncached = lambda: on_disk
+    return on_disk
+
+
+def test_a_flipped_bit_is_found_in_each_file_although_the_page_cache_is_intact() -> None:
+    files, disk = specimen()
+    disk.note_standing(Standing(drained=True))
+    paths = [path for path, file in files.seen.items() if file.content and path.name != "lock"]
+    assert {"hard-state", "node-id", "peers", "standing"} < {path.name for path in paths}
+    for path in paths:
+        for offset in (20, 4096 if path.name == "hard-state" else files.size(path) - 1):
+            with_page_cache(files).flip(path, offset, 0)
+            assert [damage.file for damage in verify(disk)] == [path], offset
+
+
+@pytest.mark.parametrize("name", ["hard-state", "node-id", "peers", "standing"])
+def test_a_corrupt_small_file_is_written_again_from_memory(name) -> None:
+    files, disk = specimen()
+    disk.note_standing(Standing(drained=True))
+    disk.remember_peer("b", bytes(16), 7)
+    files.flip(disk.path / name, 20, 0)
+    if name == "hard-state":
+        files.flip(disk.path / name, 4096 + 20, 0)
+    (damage,) = verify(disk)
+    assert damage.is_in_small_file
+    disk.rewrite_small_files({damage.file})
+    assert verify(disk) == []
+    again = open_disk(files.killed())
+    assert again.recovered.hard_state == HardState(2, "b")
+    assert (again.standing, again.known_peers) == (disk.standing, disk.known_peers)
+    assert again.identity.node_id == disk.identity.node_id
