@@ -217,6 +217,7 @@ class Integrity:
         if self._may_be_more:
             self._may_be_more = False
             await self._verify()
+        await self._repair.rewrite_small_files(list(self._damage.values()))
         damage = list(self._damage.values())
         try:
             await self._repair.replace(damage)
@@ -233,11 +234,7 @@ class Integrity:
         if self._kept_in is not None:
             faults = f"replaced files kept in {self._kept_in}; {faults}"
         self._recorder.repaired(faults)
-        log.warning(
-            "repaired corrupt data (%s) with a snapshot up to entry %d; check the disk",
-            faults,
-            checked.snapshot_index,
-        )
+        log.warning("repaired corrupt data (%s); check the disk", faults)
 
     def _note_kept_files(self) -> None:
         aside = self._repair.aside

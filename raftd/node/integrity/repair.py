@@ -57,6 +57,16 @@ class Repair:
         self.aside: SetAside | None = None
         """Where the current repair has kept files. All of its attempts use the same directory."""
 
+    async def rewrite_small_files(self, damage: Sequence[Damage]) -> None:
+        """Write the corrupt files again whose contents are in memory. Raises NotRepaired."""
+        files = {fault.file for fault in damage if fault.is_in_small_file}
+        if not files:
+            return
+        try:
+            await self._in_thread(self._disk.rewrite_small_files, files)
+        except DiskFull as error:
+            raise NotRepaired(str(error).removesuffix(".")) from error
+
     async def replace(self, damage: Sequence[Damage]) -> None:
         """Delete the corrupt files, and all segments before them. Even without damage, compare
         a state that is still unconfirmed. Raises NotRepaired."""
