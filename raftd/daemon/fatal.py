@@ -13,13 +13,14 @@ from raftd.daemon.process import WrongUser
 from raftd.exit_status import ExitStatus
 from raftd.journal import events
 from raftd.node.peers.clones import IsClone
+from raftd.open_files import OUT_OF_FILES
 from raftd.state_machine.errors import StateError
 from raftd.state_machine.features import NotSupported
 from raftd.state_machine.state_hash import Diverged
 from raftd.state_machine.state_machine import StateLost
 from raftd.state_trace.file import CannotTrace
 from raftd.storage.disk import DirectoryDamaged, DiskFull, StorageFailed
-from raftd.storage.errors import EXIT_STATUSES, is_full
+from raftd.storage.errors import EXIT_STATUSES, FULL
 from raftd.transport.transport import AddressInUse, CannotListen
 from raftd.varlink.server import SocketError, SocketInUse
 
@@ -55,17 +56,37 @@ def explain(cause: BaseException) -> ExitStatus:
         log.critical("unexpected failure", exc_info=cause)
         return ExitStatus.FAILED
     log.critical("%s", cause, extra=events.fields(_EVENTS.get(type(cause), "")))
+    if isinstance(cause, StorageFailed) and cause.errno in OUT_OF_FILES:
+        return ExitStatus.TRY_AGAIN
     return status
 
 
 def _of_storage(error: BaseException) -> BaseException:
     """Turn failures to write the state into the same errors as failures to write the log."""
+    if (full := _as_disk_full(error)) is not None:
+        return full
     if isinstance(error, StateLost) and error.errno == EIO:
         return StorageFailed("sync", Path(error.filename), EIO)
     if not isinstance(error, StateError):
         return error
-    kind = DiskFull if is_full(error) else StorageFailed
-    return kind("write to", Path(error.filename), error.errno or EIO)
+    return StorageFailed("write to", Path(error.filename), error.errno or EIO)
+
+
+def _as_disk_full(error: BaseException) -> DiskFull | None:
+    """Return a DiskFull if a lack of blocks, inodes or quota has caused the error.
+
+    The process cannot continue after a change that failed halfway. But the disk is not faulty, and
+    a start recovers from such a change as it does from a crash."""
+    if isinstance(error, DiskFull):
+        return error
+    if isinstance(error, StorageFailed):
+        return DiskFull(error.what, error.path, error.errno) if error.errno in FULL else None
+    for failure in (error, error.__cause__):
+        if isinstance(failure, OSError) and failure.errno in FULL:
+            file = failure.filename or getattr(error, "filename", None)
+            if file is not None:
+                return DiskFull("write to", Path(file), failure.errno)
+    return None
 
 
 def _leaves(error: BaseException) -> Iterator[BaseException]:

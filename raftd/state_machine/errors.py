@@ -8,10 +8,10 @@ import errno
 import os
 import sqlite3
 import stat
-import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
+from raftd import free_space
 from raftd.open_files import OUT_OF_FILES, with_retries
 from raftd.state_machine.state_machine import StateLost
 
@@ -34,7 +34,6 @@ _KNOWN = {
     sqlite3.SQLITE_INTERRUPT: errno.ECANCELED,
 }
 _OPENING = {sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_PERM, sqlite3.SQLITE_READONLY}
-_PROBE_BYTES = 256 << 10
 
 
 class StateError(OSError):
@@ -120,7 +119,8 @@ class OSErrors:
         if not isinstance(error, sqlite3.Error):
             return
         if _extended_code(error) in _SYNCING:
-            raise discard(self._source, "cannot sync the state", errno.EIO) from error
+            cause = _explained(error, self._path)
+            raise discard(self._source, "cannot sync the state", errno.EIO) from cause
         if _code(error) in _DAMAGE:
             raise discard(self._source, f"the state is corrupt ({error})", errno.EBADMSG) from error
         raise _explained(error, self._path) from error
@@ -141,17 +141,14 @@ def _explained(error: sqlite3.Error, path: Path) -> StateError:
         number = _why_not_written(path)
     elif code in _OPENING:
         number, path = _why_not_opened(path)
-    words = str(error) if number in {errno.EIO, errno.ECANCELED} else _error_text(number)
+    words = str(error) if number in {errno.EIO, errno.ECANCELED} else _error_text(number, path)
     return StateError(number, words, str(path))
 
 
 def _why_not_written(path: Path) -> int:
-    """Return the errno of a test write next to `path`. Free space would not reveal a quota."""
+    """Return the errno of a test write next to `path`."""
     try:
-        with tempfile.TemporaryFile(dir=path.parent) as probe:
-            probe.write(bytes(_PROBE_BYTES))
-            probe.flush()
-            os.fsync(probe.fileno())
+        free_space.probe(path.parent)
     except OSError as error:
         if error.errno in {errno.ENOSPC, errno.EDQUOT, errno.EROFS, *OUT_OF_FILES}:
             return error.errno
@@ -174,6 +171,9 @@ def _why_not_opened(path: Path) -> tuple[int, Path]:
                 return errno.EISDIR, file
             if not os.access(file, os.R_OK | os.W_OK, effective_ids=True):
                 return errno.EACCES, file
+        # SQLite deletes the files that it has created before the one that failed.
+        file = path
+        free_space.probe(path.parent, len(files(path)))
     except OSError as error:
         return error.errno or errno.EIO, file
     # Everything is accessible now. Only a lack of file descriptors disappears that quickly.
@@ -205,10 +205,12 @@ def malformed_is_damage() -> Iterator[None]:
 
 def in_words(error: OSError, path: Path) -> StateError:
     number = error.errno or errno.EIO
-    return StateError(number, _error_text(number), str(path))
+    return StateError(number, _error_text(number, path), str(path))
 
 
-def _error_text(number: int) -> str:
+def _error_text(number: int, path: Path) -> str:
+    if number == errno.ENOSPC and free_space.lacks_inodes(path):
+        return f"disk full ({free_space.NO_INODES}, see `df -i`)"
     special = {
         errno.ENOSPC: "disk full",
         errno.EDQUOT: "disk full (quota exceeded)",

@@ -9,13 +9,14 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from raftd.exit_status import ExitStatus
+from raftd.free_space import NO_INODES, lacks_inodes
 
 REMEDY = (
     "Nothing was changed. If the rest of the cluster has a quorum, replace this member; otherwise,"
     " see `raftd repair`. If no repair is possible, `raftd recover DIR --to FILE --stale` may still"
     " save the keys."
 )
-_FULL = (codes.ENOSPC, codes.EDQUOT)
+FULL = (codes.ENOSPC, codes.EDQUOT)
 _HINTS = {
     codes.EACCES: "; the data directory and all files in it must be owned by the user that runs the"
     " node: chown -R USER: DIRECTORY",
@@ -94,12 +95,21 @@ class StorageFailed(StorageError):
 
 
 class DiskFull(StorageError):
-    """There is no room for new data. Nothing was changed, and the call may succeed later."""
+    """There is no room for new data. Nothing was changed, and the call may succeed later.
+
+    Create it where the write has failed, because it asks the file system for the cause."""
 
     def __init__(self, what: str, path: Path, errno: int) -> None:
         advice = "no data was lost: free some space"
         if errno == codes.ENOENT:
             advice = "its directory was deleted: run `raftctl doctor`"
+        elif errno == codes.EDQUOT:
+            advice += ", or raise the quota of blocks or inodes"
+        elif lacks_inodes(path):
+            advice = (
+                f"no data was lost, but the file system has {NO_INODES} (see `df -i`): delete some"
+                " files outside the data directory"
+            )
         super().__init__(f"cannot {what} {path}: {os.strerror(errno)}; {advice}.")
         self.what = what
         self.path = path
@@ -122,7 +132,7 @@ class SnapshotRejected(StorageError):
 
 def is_full(error: OSError) -> bool:
     """Return whether the disk or quota is full. This is the only error that can be retried."""
-    return error.errno in _FULL
+    return error.errno in FULL
 
 
 def has_no_room(error: OSError) -> bool:

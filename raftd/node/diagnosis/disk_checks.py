@@ -5,6 +5,7 @@ from __future__ import annotations
 import trio
 
 from raftd.findings import Fact
+from raftd.free_space import lacks_inodes
 from raftd.node.admin.log_view import LogView
 from raftd.node.core import Core
 from raftd.node.diagnosis import host, units
@@ -21,6 +22,8 @@ class DiskChecks:
         self._name = core.state.name
         self._lag_check = LagCheck(core, log)
         self.lags = Lags([], [], {})
+        self.space_command = host.show_space(core.disk.path)
+        """The command that shows what the disk lacks if it is full."""
         self._of_host: list[Fact] = []
         self._of_backups: list[Fact] = []
         self._one_thread = trio.CapacityLimiter(1)
@@ -49,6 +52,8 @@ class DiskChecks:
     def _check_host(self, used_bytes: int) -> list[Fact]:
         """Check the free disk space and raftd's systemd units. This runs in a thread."""
         core = self._core
+        show = host.show_inodes if lacks_inodes(core.disk.path) else host.show_space
+        self.space_command = show(core.disk.path)
         return host.space(core.disk.path, used_bytes) + units.examine(self._name, core.wall_clock())
 
     async def _check_backups(self) -> None:

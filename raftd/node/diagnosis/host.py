@@ -11,11 +11,15 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from raftd import free_space
 from raftd.findings import Fact
 from raftd.quantities import duration, size
 
 ROOT = Path("/")
 AMPLE_BYTES = 2 << 30
+AMPLE_INODES = 10_000
+LEAST_INODES = 32
+"""Enough for the files of a snapshot, new log segments and a start."""
 BACKUP_AGE_S = 50 * 3600
 """Two days, with the timer's random delay."""
 BACKUP_TIME_S = 2 * 3600
@@ -53,6 +57,10 @@ def show_space(directory: Path) -> str:
     return f"df -h {shlex.quote(str(directory))}"
 
 
+def show_inodes(directory: Path) -> str:
+    return f"df -i {shlex.quote(str(directory))}"
+
+
 def measure_space(directory: Path, used_bytes: int) -> tuple[int, int, int]:
     """Return the free bytes, the bytes that should stay free, and the size of the file system (0 if
     it reports none). The next snapshot may need as much space as the node uses now."""
@@ -62,6 +70,15 @@ def measure_space(directory: Path, used_bytes: int) -> tuple[int, int, int]:
 
 
 def _space(directory: Path, used_bytes: int) -> Iterator[Fact]:
+    if (inodes := free_space.inodes(directory)) is not None:
+        wanted_inodes = max(LEAST_INODES, min(inodes.total // 10, AMPLE_INODES))
+        if inodes.free < wanted_inodes:
+            cause = (
+                f"the file system has only {inodes.free} of {inodes.total} inodes left, and needs"
+                f" one for each new file; keep at least {wanted_inodes} free by deleting files"
+                " outside the data directory"
+            )
+            yield Fact("disk-low", cause, show_inodes(directory))
     free, wanted, total = measure_space(directory, used_bytes)
     if total and free < wanted:
         cause = (

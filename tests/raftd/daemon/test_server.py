@@ -101,7 +101,8 @@ def test_a_state_that_cannot_be_synced_is_deleted_and_ends_the_node(
     ("number", "status"),
     [
         (errno.EDQUOT, ExitStatus.TRY_AGAIN),
-        (errno.EMFILE, ExitStatus.IO_FAILED),
+        (errno.EMFILE, ExitStatus.TRY_AGAIN),
+        (errno.EIO, ExitStatus.IO_FAILED),
     ],
 )
 def test_a_snapshot_that_cannot_be_copied_ends_the_node_with_a_message(

@@ -18,7 +18,7 @@ from raftd.state_machine.kv.commands import Put
 @pytest.fixture
 async def saving(port, monkeypatch):
     """Whatever this machine's disk has, the node's has 10 GB free unless a test changes that."""
-    port.disk = SimpleNamespace(f_frsize=1, f_blocks=10**10, f_bavail=10**10)
+    port.disk = SimpleNamespace(f_frsize=1, f_blocks=10**10, f_bavail=10**10, f_files=0)
     monkeypatch.setattr(os, "statvfs", lambda _: port.disk)
     port.port.scheduler.in_thread = port.host.node.core.scheduler.in_thread  # in virtual time
     return port

@@ -76,6 +76,27 @@ def test_a_failure_to_open_an_accessible_file_is_reported_as_emfile(tmp_path: Pa
     assert raised.value.errno == errno.EMFILE
 
 
+@pytest.mark.parametrize("number", [errno.EDQUOT, errno.ENOSPC])
+@pytest.mark.parametrize("free_inodes", [0, 1, 2])
+def test_a_file_that_cannot_be_created_is_reported_as_a_full_disk(
+    number: int, free_inodes: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """SQLite has already deleted the files for which there was still an inode."""
+    creations = [tempfile.TemporaryFile] * free_inodes
+
+    def create(**options: object) -> object:
+        if not creations:
+            raise OSError(number, os.strerror(number))
+        return creations.pop()(**options)  # type: ignore[call-overload]
+
+    monkeypatch.setattr(tempfile, "TemporaryFile", create)
+    error = sqlite3.OperationalError("unable to open database file")
+    error.sqlite_errorcode = sqlite3.SQLITE_CANTOPEN
+    with pytest.raises(StateError, match="disk full") as raised, OSErrors(tmp_path / "kv.db"):
+        raise error
+    assert raised.value.errno == number
+
+
 def test_a_loop_of_symbolic_links_is_reported_with_its_path(tmp_path: Path) -> None:
     (tmp_path / "kv.db").symlink_to(tmp_path / "kv.db")
     with pytest.raises(StateError, match=r"Too many levels of symbolic links: .*/kv\.db$"):
