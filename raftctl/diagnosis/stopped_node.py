@@ -16,6 +16,7 @@ from shlex import quote
 from typing import TYPE_CHECKING
 
 from raftd.client.discovery import VARIABLE
+from raftd.free_space import NO_INODES, lacks_inodes
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -125,7 +126,9 @@ def _files(name: str, file: Path, *, reads_data: bool) -> Iterator[Finding]:
 
 def _data(name: str, directory: Path, *, reads_data: bool) -> Iterator[Finding]:
     path = quote(str(directory))
-    if (free := shutil.disk_usage(directory).free) < _FULL_BYTES:
+    if lacks_inodes(directory):
+        yield make("disk-full", name, f"its file system has almost {NO_INODES}", f"df -i {path}")
+    elif (free := shutil.disk_usage(directory).free) < _FULL_BYTES:
         cause = f"its disk has only {formats.size(free)} free"
         yield make("disk-full", name, cause, f"df -h {path}")
     is_empty = all(entry.name == "lock" for entry in directory.iterdir())

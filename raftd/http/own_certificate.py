@@ -16,6 +16,7 @@ from pathlib import Path
 
 import msgspec
 
+from raftd import free_space
 from raftd.config import authority, places
 from raftd.config.credentials import CredentialsError
 from raftd.storage import document
@@ -29,6 +30,8 @@ FAILURES = CredentialsError, StorageError
 VALID_DAYS = 90
 RENEWED_DAYS = 60
 _MAX_ADDRESSES = 100
+_OPENSSL_FILES = 16
+"""At least as many files as openssl needs for one certificate."""
 _MAX_ROUTES_BYTES = 1 << 20
 
 
@@ -105,7 +108,11 @@ class OwnCertificate:
         try:
             with storage_errors("write", place, raise_disk_full=True):
                 place.mkdir(0o700)
-                yield place
+                try:
+                    yield place
+                except CredentialsError:
+                    free_space.probe(place, _OPENSSL_FILES)  # openssl reports no errno
+                    raise
         finally:
             shutil.rmtree(place, ignore_errors=True)
 

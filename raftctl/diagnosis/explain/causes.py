@@ -127,7 +127,7 @@ def _disk(records: Records, end: MemberEvent) -> Cause:
     path = began.text if began else "its data directory"
     if end.reason == "disk-full":
         text = f"the disk of {node} was full ({path})"
-        remedy = f"on {node}: free space for {path} (df -h), but do not delete raftd's files"
+        remedy = f"on {node}: free space for {path} (df -h; df -i), but do not delete raftd's files"
         return Cause(end.reason, (node,), text, remedy)
     remedy = f"on {node}: check the disk and what else uses it: iostat -x 1; journalctl -k"
     if end.reason != "disk-slow":
