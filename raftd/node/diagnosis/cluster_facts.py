@@ -49,6 +49,12 @@ class ClusterFacts(NamedTuple):
                 return follower.last_contact_ms or 0
         return 0
 
+    def may_ignore_members(self, name: str) -> bool:
+        """Return whether a node's disk is at fault. It then ignores the responses of a member that
+        has restarted, because it cannot save the member's identity."""
+        codes = {cause.code for cause in self.vitals.get(name, Vitals()).findings}
+        return not codes.isdisjoint({"disk-full", "disk-stalled"})
+
     def heard_ms(self, name: str) -> dict[str, int]:
         """Return how long ago each node has last received a message from a member."""
         return {

@@ -68,6 +68,8 @@ class Examination:
         lags = self._disk_checks.lags
         elections = self._elections(own_health.ELECTIONS_WINDOW_S)
         findings = [*own_health.findings(core, elections, now), *lags.certain]
+        space_command = self._disk_checks.space_command
+        findings += own_health.disk_full(core, self._peers.unsaved_identity, space_command)
         for source in self._sources:
             findings += [finding_of(fact, core.state.name) for fact in source.facts()]
         return Vitals(

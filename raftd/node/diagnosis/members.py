@@ -76,8 +76,10 @@ def _failing_links(facts: ClusterFacts, member: MemberStatus) -> Iterator[Findin
     name = member.name
     asked = facts.status.node
     sources = [source for source, vitals in facts.vitals.items() if name in vitals.troubles]
-    if facts.leader and facts.unanswered_ms(name) > facts.silence_ms:
-        sources.insert(0, facts.leader.name)
+    leader = facts.leader
+    is_unanswered = facts.unanswered_ms(name) > facts.silence_ms
+    if leader and is_unanswered and not facts.may_ignore_members(leader.name):
+        sources.insert(0, leader.name)
     for source in sources:
         if name == asked:
             yield _link_down(facts, source, member, _reaches(name, source, "one-way"))

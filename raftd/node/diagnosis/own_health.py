@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 from raftd.findings import CLUSTER, Finding, finding
 from raftd.node.core import Core
-from raftd.node.diagnosis.host import show_space
 from raftd.node.health import STALLED
 from raftd.quantities import duration
 
@@ -36,13 +35,22 @@ def findings(core: Core, elections: int, now: float) -> Iterator[Finding]:
         yield finding("elections-frequent", CLUSTER, cause, "raftctl explain")
 
 
+def disk_full(core: Core, unsaved_identity: str | None, command: str) -> Iterator[Finding]:
+    """Yield a finding if the log, the state or a peer's identity lacks space.
+
+    The log is preallocated, so it may still have room on a disk that is full."""
+    name = core.state.name
+    health = core.health
+    problem = health.problem if health.event == "disk-full" else None
+    if problem := problem or unsaved_identity:
+        cause = f"{problem.rstrip('.')}; the node resumes automatically when space is available"
+        yield finding("disk-full", name, cause, command, name)
+
+
 def _disk(core: Core) -> Iterator[Finding]:
     name = core.state.name
     health = core.health
-    if health.problem and health.event == "disk-full":
-        cause = f"{health.problem}; the node resumes automatically when space is available"
-        yield finding("disk-full", name, cause, show_space(core.disk.path), name)
-    elif health.problem and health.event == "disk-slow":
+    if health.problem and health.event == "disk-slow":
         yield finding("disk-stalled", name, health.problem, _SHOW_DISKS, name)
     elif health.is_identity_stalled:
         yield finding("disk-stalled", name, STALLED, _SHOW_DISKS, name)

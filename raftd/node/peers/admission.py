@@ -44,6 +44,8 @@ MAX_TERMS_AHEAD = 1 << 32
 """A gap this large would take one election per second for more than a century."""
 MAX_PEERS = 256
 """Once this many peers are known, only members are added, because anybody can invent names."""
+UNSAVED_S = 10.0
+"""How long a full disk is reported after it has prevented the saving of an identity."""
 
 
 class NotAdmitted(Exception):
@@ -83,6 +85,13 @@ class Admission:
         self._remembering = trio.Lock()
         self._newcomer = b""
         """The id of the last newcomer that was accepted. It stays accepted if it is elected."""
+        self._unsaved = ""
+        self._unsaved_until = -math.inf
+
+    @property
+    def unsaved_identity(self) -> str | None:
+        """Why this node ignores a member, if its disk is too full to remember that member."""
+        return self._unsaved if trio.current_time() < self._unsaved_until else None
 
     def met(self, name: str) -> PeerIdentity | None:
         """Return the identity of the member that has this name now, if this node has met it."""
@@ -139,6 +148,15 @@ class Admission:
         self._health.identity_save_began = trio.current_time()
         try:
             await self._scheduler.in_thread(self._disk.remember_peer, name, node_id, incarnation)
+        except DiskFull as error:
+            self._unsaved = (
+                f"disk full: the node cannot replicate or vote with {name} until it has saved"
+                f" that member's identity: {error}"
+            )
+            self._unsaved_until = trio.current_time() + UNSAVED_S
+            raise
+        else:
+            self._unsaved_until = -math.inf
         finally:
             self._health.identity_save_began = math.inf
 

@@ -46,6 +46,7 @@ from raftd.wire.client_messages import (
     FailedResponse,
     RefusedResponse,
     ReportRequest,
+    ReportResponse,
     SessionsRequest,
     SessionsResponse,
 )
@@ -156,6 +157,11 @@ class Peers:
         except CredentialsError as error:
             raise Refused(str(error)) from error
 
+    @property
+    def unsaved_identity(self) -> str | None:
+        """Why this node ignores a member, if its disk is too full to remember that member."""
+        return self._admission.unsaved_identity
+
     def has_met(self, name: str) -> bool:
         """Return whether this node knows the ID of the member that currently has this name."""
         return self._admission.met(name) is not None
@@ -256,8 +262,9 @@ class Peers:
     async def _check_answer(self, peer: str, envelope: Envelope, deadline: float) -> AnyMessage:
         """Handle a response from a new sender, or a refusal. Raises Unreachable, PeerRefused.
 
-        Like a request, a response about sessions counts even if the sender cannot be saved."""
-        if is_volatile := isinstance(envelope.message, SessionsResponse):
+        Like their requests, a report and a response about sessions count even if the sender cannot
+        be saved. Otherwise, a full disk would make a running member look silent."""
+        if is_volatile := isinstance(envelope.message, ReportResponse | SessionsResponse):
             shortest, _ = self._state.settings.election_timeout
             deadline = min(deadline, trio.current_time() + shortest / 4)
         try:
@@ -275,6 +282,7 @@ class Peers:
         except (DiskFull, NotSaved) as error:
             if not is_volatile:
                 raise Unreachable(f"cannot save the identity of {peer}: {error}") from error
+            self._accepted(peer)
         if isinstance(envelope.message, RefusedResponse):
             self._refused_by(peer, envelope.message.reason)
             await self.note_removal(envelope.message.removed_at)
