@@ -25,13 +25,14 @@ from raftd.config import config as configuration
 from raftd.config import credentials, shared
 from raftd.config.config import Config
 from raftd.config.credentials import Credentials
-from raftd.daemon import formats, invited_hosts, own_keys, ports, process, readiness, reserve
+from raftd.daemon import formats, invited_hosts, own_keys, ports, process, readiness
 from raftd.daemon.bundle_file import BundleFile
 from raftd.daemon.fatal import cause_of, explain
 from raftd.daemon.next_start import require_address
 from raftd.daemon.recording import Recording, recording
 from raftd.daemon.rehearsal import Rehearsal
 from raftd.daemon.reload import Reload
+from raftd.daemon.reserve import RUNNING_BYTES, STOPPED_BYTES, Reserve
 from raftd.daemon.systemd import ServiceManager, status_line
 from raftd.exit_status import ExitStatus
 from raftd.journal import background
@@ -52,6 +53,7 @@ from raftd.storage.disk import (
     Disk,
     DiskFull,
 )
+from raftd.storage.errors import is_full
 from raftd.transport.transport import Transport
 from raftd.varlink.handlers import Handlers
 from raftd.varlink.server import Limits, serve
@@ -69,6 +71,7 @@ SNAPSHOT_CHUNK_BYTES = 256 << 10
 def run(config: Config) -> int:
     """Run the node until SIGTERM or SIGINT. Returns the exit status."""
     clean = False
+    reserve = Reserve(config.data_dir)
     try:
         process.refuse_to_take_over(config)
         config = process.fit_to_file_limit(config)
@@ -76,14 +79,14 @@ def run(config: Config) -> int:
         ports.metrics(config)
         config, keys = own_keys.load(config)
         own = _credentials(config)
-        disk, store = _open(config, own_keys.initial(keys))
+        disk, store = _open(config, reserve, own_keys.initial(keys))
         try:
             with closing(store), recording() as record:
                 process.settle_memory()
                 trio.run(_run, config, disk, store, own, keys, record, clock=RawClock())
             clean = True
         finally:
-            reserve.keep(config.data_dir, reserve.STOPPED_BYTES)
+            reserve.keep(STOPPED_BYTES)
             background.WRITER.finish()
             _close_disk(disk, clean=clean)
     except KeyboardInterrupt:
@@ -98,8 +101,9 @@ def run(config: Config) -> int:
     return ExitStatus.OK
 
 
-def _open(config: Config, initial: Configuration | None = None) -> tuple[Disk, SqliteState]:
-    formats.prepare(config.data_dir, config.name)
+def _open(
+    config: Config, reserve: Reserve, initial: Configuration | None
+) -> tuple[Disk, SqliteState]:
     open_disk = partial(
         Disk.open,
         config.data_dir,
@@ -110,18 +114,29 @@ def _open(config: Config, initial: Configuration | None = None) -> tuple[Disk, S
         segment_bytes=config.limits.segment_bytes,
         tail_bytes=config.limits.log_memory_bytes,
     )
-
-    def open_state() -> SqliteState:
-        reserve.shrink(config.data_dir, reserve.NODE_ID_BYTES)
-        state = SqliteState(config.data_dir / "state")
-        reserve.release(config.data_dir)
-        return state
-
-    with ExitStack() as on_failure:
-        opened = open_data(open_disk, open_state, on_failure)
-        on_failure.pop_all()
-    reserve.keep(config.data_dir, reserve.RUNNING_BYTES)
+    open_state = partial(_open_state, config.data_dir / "state", reserve)
+    try:
+        formats.prepare(config.data_dir, config.name, reserve)
+        with ExitStack() as on_failure:
+            opened = open_data(open_disk, open_state, on_failure)
+            on_failure.pop_all()
+    finally:
+        if reserve.is_used:  # also after a failure, or another program could take the space
+            reserve.keep(RUNNING_BYTES)
     return opened
+
+
+def _open_state(directory: Path, reserve: Reserve) -> SqliteState:
+    """Open the state with a part of the reserve or, if that is too little, with all of it."""
+    reserve.release_for_state()
+    try:
+        return SqliteState(directory)
+    except OSError as error:
+        if not is_full(error):
+            raise
+    finally:
+        reserve.release()
+    return SqliteState(directory)
 
 
 def _initial(config: Config) -> Configuration:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 
-from raftd.daemon import reserve
+from raftd.daemon.reserve import Reserve
 from raftd.state_machine import database
 from raftd.state_machine.features import NotSupported
 from raftd.state_machine.formats import FIRST_RELEASE
@@ -18,7 +18,7 @@ from raftd.storage.errors import storage_errors
 from raftd.storage.files import REAL_FILES
 
 
-def prepare(path: Path, name: str) -> None:
+def prepare(path: Path, name: str, reserve: Reserve) -> None:
     """Refuse a state or snapshot of an unknown format before any data changes, and migrate what an
     earlier release has left. Raises NotSupported, Diverged, and what `Disk.open` does."""
     with (
@@ -26,7 +26,8 @@ def prepare(path: Path, name: str) -> None:
         closing(Directory(REAL_FILES, path)) as directory,
     ):
         document = directory.load(name)
-        state = _format_of_state(path)
+        reserve.require_overwrites()
+        state = _format_of_state(path, reserve)
         if document is None or document.lost is not None:
             return
         snapshot = _format_of_snapshot(directory.snapshots)
@@ -38,11 +39,11 @@ def prepare(path: Path, name: str) -> None:
         migrate(path)
 
 
-def _format_of_state(data_dir: Path) -> int | None:
+def _format_of_state(data_dir: Path, reserve: Reserve) -> int | None:
     file = data_dir / "state" / "kv.db"
     # Even a reader rebuilds the index of the write-ahead log, which needs space.
-    if database.has_log(file) and reserve.is_needed(data_dir):
-        reserve.shrink(data_dir, reserve.NODE_ID_BYTES)
+    if database.has_log(file) and reserve.is_needed():
+        reserve.release_for_state()
     return database.format_of(file, KeyValueTables())
 
 
