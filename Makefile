@@ -18,7 +18,7 @@ PIP_COMPILE = $(BIN)/pip-compile --quiet $(UPGRADE) --generate-hashes --allow-un
 
 .PHONY: help demo check fix test test-short clean \
 	test-long test-all test-mutations test-explore test-stalls test-upgrade test-clients test-model \
-	test-lower-bounds \
+	test-lower-bounds test-full-disks \
 	test-power simulate test-system test-system-all test-chaos test-soak test-damage test-fence \
 	test-disks test-shared-disk test-arm64 bench bench-growth bench-stress bench-failover bench-pacemaker \
 	docs picture deb release release-check lock
@@ -47,6 +47,7 @@ Longer tests:
   test-clients     Test the etcd port with real clients. QUICK=1
   test-model       Check the models of commit promises and sessions. ONLY=
   test-power       Simulate power cuts under real nodes (as root). COUNT=
+  test-full-disks  Run the tests of full disks on ext4 and XFS (as root).
   simulate         Simulate clusters. SEEDS=1000, SEED=7 or MUTATIONS=1
 
 Tests on booted hosts (as root):
@@ -148,6 +149,13 @@ test-clients: $(VENV)/dev.stamp
 
 test-power: $(VENV)/dev.stamp
 	unshare --mount $(BIN)/python -m tests.system.power $(call option,COUNT,count)
+
+# The other targets run most of these tests on tmpfs.
+FULL_DISKS := tests/system/test_full_disk.py tests/system/test_full_store.py \
+	tests/system/test_explain.py tests/system/clients tests/compatibility/upgrade/live/test_full_store.py
+test-full-disks: $(VENV)/dev.stamp
+	for kind in ext4 xfs; do RAFTD_TEST_DISK=$$kind RAFTD_TEST_CLIENTS=1 \
+		$(PYTEST) $(FULL_DISKS) -k 'full or puts_are_refused' || exit; done
 
 test-model:
 	$(PYTHON) -m tests.simulation.model $(ONLY)

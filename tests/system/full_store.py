@@ -5,15 +5,16 @@ from __future__ import annotations
 import time
 
 from tests.support.daemons.client import CallError
-from tests.system.small_disk import LIMITS, mounted
+from tests.system.small_disk import KIND, LEAST_MB, LIMITS, mounted
 
-DISK_MB = 24
+DISK_MB = LEAST_MB.get(KIND, 24)
+"""The reserve depends on the size of the file system, so these disks have no ballast."""
 
 
 def use_small_disks(cluster):
     for node in cluster:
         node.settings["limits"] = LIMITS
-        cluster.belongings.enter_context(mounted("tmpfs", node.data, DISK_MB))
+        cluster.belongings.enter_context(mounted(KIND, node.data, DISK_MB))
 
 
 def put_until_refused(node):

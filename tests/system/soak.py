@@ -37,7 +37,7 @@ from tests.system.certified import issue
 from tests.system.clock import WallClock, find_library
 from tests.system.faults import LONGEST_S, Faults
 from tests.system.network import Network, require_namespaces
-from tests.system.small_disk import mounted
+from tests.system.small_disk import KIND, mounted
 from tests.system.tracing import require_strace
 
 FAULTS_PER_ROUND = 15
@@ -130,7 +130,7 @@ def surroundings(
 
 def _mount_all(cluster: Cluster) -> None:
     for node in cluster:
-        cluster.belongings.enter_context(mounted("tmpfs", node.data, DISK_MB))
+        cluster.belongings.enter_context(mounted(KIND, node.data, DISK_MB))
 
 
 def _possible(requirement: Callable[[], None]) -> bool:

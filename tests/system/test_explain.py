@@ -11,7 +11,7 @@ from tests.support.daemons.client import CallError, NoAnswer
 from tests.support.daemons.cluster import STEADY, Cluster
 from tests.support.waiting import wait_until
 from tests.system.partitions import partitionable_cluster
-from tests.system.small_disk import LIMITS, fill, mounted
+from tests.system.small_disk import KIND, LIMITS, fill, mounted
 from tests.system.tracing import Trace, require_strace
 
 
@@ -104,7 +104,7 @@ def test_explain_identifies_a_slow_a_full_and_a_failing_disk():
     require_strace()
     with Cluster(3, limits=LIMITS, **STEADY) as cluster:
         for node in cluster:
-            cluster.belongings.enter_context(mounted("tmpfs", node.data, 24))
+            cluster.belongings.enter_context(mounted(KIND, node.data, 24))
         term = Term(cluster.start())
         with Trace(term.leader, "fdatasync", "fdatasync:delay_exit=12000000"):
             write(term.leader, 1)

@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import contextlib
+import shutil
+import subprocess
 from collections.abc import Generator
 from random import Random
 
 import pytest
 
 from raftd.daemon import reserve
+from raftd.exit_status import ExitStatus
 from tests.support.daemons.client import CallError, NoAnswer
 from tests.support.daemons.cluster import Cluster, free_port
 from tests.support.daemons.load import Load, assert_linearizable, read_back
 from tests.support.daemons.node import Node
 from tests.support.history import Recorder
 from tests.support.waiting import wait_until
-from tests.system.small_disk import LIMITS, PAGE_BYTES, fill, mounted
+from tests.system.small_disk import KIND, LIMITS, PAGE_BYTES, fill, mounted, use_up_inodes
 
 KEYS = [f"key{number}" for number in range(4)]
 
@@ -29,7 +32,7 @@ def small_cluster(kind: str) -> Generator[Cluster, None, None]:
         yield cluster.start()
 
 
-@pytest.mark.parametrize("kind", ["tmpfs", "ext4"])
+@pytest.mark.parametrize("kind", sorted({KIND, "ext4"}))
 def test_a_leader_with_a_full_disk_steps_down_and_recovers_when_space_is_freed(kind: str) -> None:
     """pitfall 66, 67, 37: under load. Nothing acknowledged is lost, and the log has no gap."""
     recorder = Recorder()
@@ -61,22 +64,22 @@ def test_a_leader_with_a_full_disk_steps_down_and_recovers_when_space_is_freed(k
     assert_linearizable(recorder.operations())
 
 
-@pytest.mark.parametrize("kind", ["tmpfs", "ext4"])
+@pytest.mark.parametrize("kind", ["ext4", "xfs"])
 def test_the_only_voter_starts_although_its_disk_filled_up_while_it_was_stopped(kind: str) -> None:
     with Cluster(1, limits=LIMITS) as cluster:
         (node,) = cluster
         cluster.belongings.enter_context(mounted(kind, node.data, 24))
         cluster.start().wait_until_writable(node, "a", "1")
-        for number in range(3):
+        for _ in range(3):
             node.stop()
-            _start_on_a_full_disk(node, f"filler{number}")
-        (node.data / "filler0").unlink()
+            _start_on_a_full_disk(node)
+        (node.data / "filler").unlink()
         cluster.wait_until_writable(node, "b", "2")
         with node.client() as client:
             assert client.get("a") == "1"
 
 
-@pytest.mark.parametrize(("kind", "seed"), [("tmpfs", 0), ("tmpfs", 1), ("ext4", 2), ("ext4", 3)])
+@pytest.mark.parametrize(("kind", "seed"), [(KIND, 0), ("xfs", 1), ("ext4", 2), ("ext4", 3)])
 def test_a_node_restarts_although_its_disk_filled_up_while_it_ran(
     kind, seed, tmp_path, monkeypatch
 ):
@@ -99,9 +102,9 @@ def test_a_node_restarts_although_its_disk_filled_up_while_it_ran(
                 client.put(f"key{number}", value, 4000)
                 acknowledged[f"key{number}"] = value
         assert len(acknowledged) >= fill_at
-        for number in range(3):
+        for _ in range(3):
             random.choice([node.stop, node.kill])()
-            _start_on_a_full_disk(node, f"filler{number}")
+            _start_on_a_full_disk(node)
             _assert_reserve_is_left(node)
         (node.data / "filler").unlink()
         cluster.wait_until_writable(node, "b", "2")
@@ -130,14 +133,68 @@ def test_a_node_starts_although_the_free_space_is_too_small_for_sqlites_index(fr
             assert client.get("a") == "1"
 
 
+def test_a_node_on_a_full_btrfs_exits_for_a_retry_and_starts_when_space_is_free():
+    """The free space is enough for the PID, but not for a change of SQLite's mapped index."""
+    with Cluster(1, limits=LIMITS) as cluster:
+        (node,) = cluster
+        cluster.belongings.enter_context(mounted("btrfs", node.data, 24))
+        cluster.start().wait_until_writable(node, "a", "1")
+        node.kill()
+        spare = node.data / "spare"
+        spare.write_bytes(bytes(12 << 10))
+        fill(node.data / "filler")
+        spare.unlink()
+        subprocess.run(["sync", "--file-system", node.data], check=True)
+        _exits_for_a_retry(node, "free some space")
+        (node.data / "filler").unlink()
+        subprocess.run(["sync", "--file-system", node.data], check=True)
+        cluster.start().wait_until_writable(node, "b", "2")
+        assert read_back(node, ["a"], Recorder()) == {"a": "1"}
+
+
+def test_exhausted_inodes_are_reported_while_the_node_runs_and_when_it_starts():
+    with Cluster(1, limits=LIMITS) as cluster:
+        (node,) = cluster
+        cluster.belongings.enter_context(mounted("ext4", node.data, 24, inodes=128))
+        cluster.start().wait_until_writable(node, "a", "1")
+        use_up_inodes(node.data / "other")
+        wait_until(lambda: _about_inodes(node) == ["disk-low"], "it warns")
+        with pytest.raises((CallError, NoAnswer)), node.client() as client:
+            for _ in range(100):
+                client.put("big", "x" * 40_000, 1000)
+        wait_until(lambda: _about_inodes(node) == ["disk-full"], "it reports the cause")
+        node.stop()
+        (node.data / "state/reserve").unlink()
+        use_up_inodes(node.data / "other/more")
+        _exits_for_a_retry(node, "no free inodes (see `df -i`)")
+        shutil.rmtree(node.data / "other")
+        cluster.start().wait_until_writable(node, "b", "2")
+        assert _about_inodes(node) == []
+
+
+def _about_inodes(node: Node) -> list[str]:
+    return [
+        finding["code"]
+        for finding in node.wait_until_up()["findings"]
+        if "inodes" in finding["cause"] and finding["command"] == f"df -i {node.data}"
+    ]
+
+
+def _exits_for_a_retry(node: Node, message: str) -> None:
+    node.start()
+    wait_until(lambda: not node.running or node.status(), "it starts, or does not")
+    assert node.returncode == ExitStatus.TRY_AGAIN, node.log_of_this_life
+    assert message in node.log_of_this_life
+
+
 def _assert_reserve_is_left(node: Node) -> None:
     """The file system may have taken a few blocks for its own records."""
     size_bytes = (node.data / "state/reserve").stat().st_size
     assert size_bytes >= reserve.RUNNING_BYTES - 8 * PAGE_BYTES
 
 
-def _start_on_a_full_disk(node: Node, filler: str) -> None:
-    fill(node.data / filler)
+def _start_on_a_full_disk(node: Node) -> None:
+    fill(node.data / "filler")
     _start_without_space(node)
 
 
@@ -155,7 +212,7 @@ def _has_disk_finding(node: Node) -> bool:
 
 def test_a_follower_that_starts_on_a_full_disk_reports_it_and_recovers() -> None:
     """pitfall 67: the node has crashed, so it could reserve no space when it stopped."""
-    with small_cluster("tmpfs") as cluster:
+    with small_cluster(KIND) as cluster:
         leader = cluster.wait_for_leader()
         follower = cluster.others(leader)[0]
         cluster.wait_until_writable(leader, "a", "1")
