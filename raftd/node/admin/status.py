@@ -322,6 +322,8 @@ class Status:
         state = self._state
         is_cut_off = state.leader is None and self._outside() is None
         if is_cut_off and trio.current_time() - self._leaderless_since >= OUTAGE_S:
+            if (why := self._peers.unsaved_identity) is not None:
+                return f"{state.name} cannot follow the leader, {leader}: {why}"
             return f"{state.name} receives no messages from the leader, {leader}"
         if seconds := self._write_test.failing_s:
             return (
