@@ -225,6 +225,11 @@ class Room(msgspec.Struct, frozen=True):
     lock_bytes: RoomBytes
     margin_bytes: Counter
     is_tight: bool
+    excess_bytes: Counter | None = None
+    """By how much the store must shrink to give puts clearly more room. 0.7.0 lacks this field and
+    the next."""
+    free_bytes: RoomBytes | None = None
+    """The free space beyond the least that the node needs to keep working."""
 
 
 class ReportResponse(msgspec.Struct, frozen=True, tag="report!", omit_defaults=True):
@@ -235,6 +240,8 @@ class ReportResponse(msgspec.Struct, frozen=True, tag="report!", omit_defaults=T
     handover: HandoverResult = "no"
     room: Room | None = None
     """None if it is unknown, or was not requested."""
+    is_failing: bool = False
+    """Sent with `room` by a node that cannot save or apply entries. 0.7.0 lacks this field."""
 
 
 class FetchRequest(msgspec.Struct, frozen=True, tag="fetch?"):

@@ -62,11 +62,13 @@ SELECT count(*), total(size) FROM (
 _SIZES = f"""
 SELECT new.id, new.time_ms,
   {EVENT_BYTES} + length(new.key) + ifnull(length(new.value), 0) AS written,
-  {EVENT_BYTES} + length(new.key) + ifnull(length(old.value), 0) AS retained
+  {EVENT_BYTES} + length(new.key) + ifnull(length(old.value), 0) AS retained,
+  ifnull({EVENT_BYTES} + length(old.key) + length(old.value), 0)
+    + (new.value IS NULL) * ({EVENT_BYTES} + 2 * length(new.key)) AS freed
 FROM events AS new LEFT JOIN events AS old ON old.id = new.previous WHERE new.id > ? ORDER BY new.id
 """  # noqa: S608
 _SUMMARY = f"""
-SELECT count(*), sum(written), sum(retained), max(id), min(time_ms), max(time_ms)
+SELECT count(*), sum(written), sum(retained), sum(freed), max(id), min(time_ms), max(time_ms)
 FROM ({_SIZES} LIMIT ?)"""  # noqa: S608
 _HEADS = "SELECT event FROM items WHERE {0} UNION ALL SELECT event FROM deletions WHERE {0}"
 # ORDER BY makes the recursion take the newest of all chains next.
@@ -212,13 +214,13 @@ def span(cursor: sqlite3.Cursor, wanted: Span) -> Extent:
     after = last_event_id(last)
     # Each row that Python sees takes the GIL from the event loop, so SQLite adds up what it can.
     summary = cursor.execute(_SUMMARY, (after, wanted.count)).fetchone()
-    count, written, retained, end, first_ms, last_ms = summary
+    count, written, retained, freed, end, first_ms, last_ms = summary
     is_small = count and max(written, retained) < wanted.bytes
     if is_small and last_ms - first_ms <= wanted.milliseconds:
         after, last = end, revision_of(end)
     else:
-        count = written = retained = first_ms = last_ms = 0
-    for event, time_ms, new_bytes, old_bytes in cursor.execute(_SIZES, (after,)):
+        count = written = retained = freed = first_ms = last_ms = 0
+    for event, time_ms, new_bytes, old_bytes, freed_bytes in cursor.execute(_SIZES, (after,)):
         first_ms = first_ms or time_ms
         is_long = time_ms - first_ms > wanted.milliseconds
         is_enough = count >= wanted.count or max(written, retained) >= wanted.bytes or is_long
@@ -226,7 +228,8 @@ def span(cursor: sqlite3.Cursor, wanted: Span) -> Extent:
             break
         last, last_ms = revision_of(event), max(last_ms, time_ms)
         count, written, retained = count + 1, written + new_bytes, retained + old_bytes
-    return Extent(last, count, written, last_ms, retained)
+        freed += freed_bytes
+    return Extent(last, count, written, last_ms, retained, freed)
 
 
 def size_of(event: Event) -> int:

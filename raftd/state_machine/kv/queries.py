@@ -263,7 +263,9 @@ class Extent(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """The size of the events with their own values."""
     time_ms: int
     retained_bytes: int
-    """Their size with the values that they replaced or deleted, which is what trimming frees."""
+    """Their size with the values that they replaced or deleted."""
+    freed_bytes: int
+    """The size of the versions that they replaced or deleted. A new key frees nothing."""
 
 
 class Lease(msgspec.Struct, frozen=True, array_like=True, gc=False):
