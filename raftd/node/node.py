@@ -146,9 +146,9 @@ class Node:
         self.saver = Saver(core, self.snapshots)
 
         gauge = Gauge(core, self.snapshots, meter)
-        self.space = SpaceGuard(core, self.peers, gauge)
-        self.writes = Writes(core, self.applier, self.peers, self.space)
         self.reads = Reads(core, self.applier, self.peers)
+        self.space = SpaceGuard(core, self.peers, self.reads, gauge)
+        self.writes = Writes(core, self.applier, self.peers, self.space)
         self.renewals = Renewals(core, self.applier, self.reads, self.peers, self.lag)
         self.leases = Leases(core, self.applier, self.reads, self.writes, self.peers, self.renewals)
         self._expiry = Expiry(core, self.applier, self.renewals, self.leases.append)
@@ -162,7 +162,15 @@ class Node:
         write_test = WriteTest(core, self.writes)
         voter = self.renewals.voter
         self.status_view = Status(
-            core, self.applier, self.peers, examination, self.lag, write_test, voter, self.leases
+            core,
+            self.applier,
+            self.peers,
+            examination,
+            self.lag,
+            write_test,
+            voter,
+            self.leases,
+            gauge,
         )
         self.members = Members(core, self.peers, self.renewals, self.status_view)
         self.keys = Keys(core, network, self.peers, self.members, self.shared_settings())
@@ -172,7 +180,8 @@ class Node:
         for facts in (network_facts, self.keys.facts, self.peers.facts, self.old_cluster.facts):
             examination.add_source(facts)
         examination.add_source(self.peers.clones.duplicates.facts)
-        space_warnings = SpaceWarnings(core, gauge, self.space)
+        self._trimming = Trimming(core, self.reads, self.writes, self.space, self.recorder)
+        space_warnings = SpaceWarnings(core, gauge, self.space, self._trimming)
         examination.add_source(space_warnings.facts, space_warnings.refresh)
         self.degradation = Degradation(core, self.peers, self.lag)
         self.leadership = Leadership(core, self.peers, self.lag, self.leases)
@@ -183,7 +192,6 @@ class Node:
         repair = Repair(core, self.applier, self.snapshots, self.writes, comparison)
         self.integrity = Integrity(core, repair, self.recorder)
         examination.add_source(self.integrity.facts)
-        self._trimming = Trimming(core, self.reads, self.writes, self.space)
 
         forwarding = Forwarding(core, self.applier, self.space)
         answers = Dispatcher(
