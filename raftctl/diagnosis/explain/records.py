@@ -105,6 +105,7 @@ def message(event: MemberEvent) -> str | None:
         "failed": f"raftd on {node} exited with an error: {event.text}",
         "clone": f"{node} saw {event.text} while another instance of that member was running",
         "repaired": f"{node} repaired corrupt data ({event.text})",
+        "trimmed": f"{node} began to trim the key history for lack of disk space ({event.text})",
         "disk-problem": f"the disk of {node} ({event.text}) {trouble}",
         "disk-recovered": f"the disk of {node} accepts writes again, after {long}",
         "leader-found": f"{node} regained contact with the leader {event.leader} after {long}",

@@ -108,6 +108,9 @@ class NodeReport(msgspec.Struct, frozen=True):
     """The two halves of this node's latest configuration."""
     data_corrupt: bool = False
     """Whether the node knows of corruption in its log or snapshot (raftd.node.integrity)."""
+    is_disk_full: bool = False
+    """Whether the disk had almost no space or inodes when it was last measured, as it is for
+    `vitals`. No write need have failed yet. 0.7.0 lacks this field."""
 
     @property
     def saved_commit_index(self) -> int:

@@ -4,6 +4,7 @@ A voter counts as a spare if it could help to commit the next write immediately:
 
 * it responds, both to the node that asks and to the leader;
 * it reports no problem, and still has its data files;
+* its disk has space and inodes for more entries;
 * it has saved what was committed five seconds ago (raftd.node.commit_history);
 * it needs no snapshot.
 
@@ -29,6 +30,7 @@ from raftd.raft.state import Settings
 from raftd.workloads.readiness import DATA_LOST
 
 SILENT = "does not respond"
+DISK_FULL = "has almost no free disk space or inodes"
 
 
 class Link(NamedTuple):
@@ -101,10 +103,8 @@ class Spares:
             return "is refused by the leader"
         if report is None:
             return SILENT
-        if report.problem is not None:
-            return f"has a problem ({report.problem})"
-        if report.data_lost:
-            return DATA_LOST
+        if trouble := _own_trouble(report):
+            return trouble
         if name == self._leader.name:
             return self._why_behind(report.last_index)
         return self._why_not_following(report)
@@ -130,6 +130,14 @@ class Spares:
         if follower is None or follower.refused:
             return False
         return (follower.last_contact_ms or 0) <= self._silence_ms
+
+
+def _own_trouble(report: NodeReport) -> str | None:
+    if report.problem is not None:
+        return f"has a problem ({report.problem})"
+    if report.data_lost:
+        return DATA_LOST
+    return DISK_FULL if report.is_disk_full else None
 
 
 def _disconnected(broken_links: list[Link]) -> set[str]:

@@ -24,6 +24,7 @@ from raftd.node.lag import Lag
 from raftd.node.peers.peers import Peers
 from raftd.node.requests.leases import Leases
 from raftd.node.sessions.voter import Voter
+from raftd.node.space.gauge import Gauge
 from raftd.quantities import duration
 from raftd.raft import quorum
 from raftd.raft.state import Role
@@ -48,6 +49,7 @@ class Status:
         write_test: WriteTest,
         voter: Voter,
         leases: Leases,
+        gauge: Gauge,
     ) -> None:
         self._core = core
         self._state = core.state
@@ -59,6 +61,7 @@ class Status:
         self._write_test = write_test
         self._voter = voter
         self._leases = leases
+        self._gauge = gauge
         self._data_size = DataSize(core)
         self._started = trio.current_time()
         self._leader: tuple[str | None, int] = (None, 0)
@@ -155,6 +158,7 @@ class Status:
             due_index=self._lag.commits.due_index(now),
             voters=state.configuration.voters,
             outgoing_voters=state.configuration.outgoing_voters,
+            is_disk_full=self._gauge.is_full,
         )
 
     def _followers(self, now: float) -> tuple[PeerReport, ...]:
@@ -223,7 +227,12 @@ class Status:
     async def poll_spares(self, names: Iterable[str], timeout: float) -> Spares | None:
         """Poll these members to find the spare voters. Return None if no leader responds."""
         others = [name for name in names if name in self._state.peers]
-        reports = await poll(self._peers, others, timeout)
+        # A quiet node measures its disk only when it is asked for its vitals.
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._gauge.measure)
+            reports = await poll(self._peers, others, timeout, vitals=True)
+        for name, report in reports.items():  # the links count only for a status
+            reports[name] = msgspec.structs.replace(report, vitals=msgspec.UNSET)
         reports[self._state.name] = self.report()
         return self._spares(reports)
 

@@ -104,6 +104,11 @@ class Recorder:
         if not self._repeats("repaired", term=0):
             self._add("repaired", term=0, text=text)
 
+    def trimmed(self, text: str) -> None:
+        """Record that history is erased for lack of space. Like a repair, the event has term 0."""
+        if not self._repeats("trimmed", term=0):
+            self._add("trimmed", term=0, text=text)
+
     # ---- leaders
 
     def roles_changed(self) -> None:

@@ -16,7 +16,8 @@ from raftd.errors import Busy, Code, NoQuorum, OutcomeUnknown, Refused
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.node.requests.entry_size import EntrySize
-from raftd.node.space.guard import REFUSAL, SpaceGuard, Unmeasured
+from raftd.node.space.guard import REFUSAL, LookingUp, SpaceGuard, Unmeasured
+from raftd.node.space.updates import Found
 from raftd.raft import overlap
 from raftd.raft import raft as algorithm
 from raftd.raft.log import Entry
@@ -126,6 +127,9 @@ class Forwarding:
     def handle(self, name: str, request: ForwardRequest) -> Answer:
         """Append a forwarded batch. Fails with NoQuorum, Busy or Refused if this request has no
         effect. An earlier request with the same batch may still have one."""
+        return self._handle(name, request, None)
+
+    def _handle(self, name: str, request: ForwardRequest, found: Found | None) -> Answer:
         if not self._leads(request.term):
             return Future.failed(
                 NoQuorum(f"{self._state.name} is not the leader of term {request.term}")
@@ -141,10 +145,23 @@ class Forwarding:
             return known[0].ask_again() if known else Future.done(None)
         if request.after > sender.number:
             return self._hold(sender, request)
-        answer = self._append(name, sender, request)
+        try:
+            answer = self._append(name, sender, request, found)
+        except LookingUp as looking_up:
+            return self._handle_later(name, request, looking_up.found)
         if sender.number in sender.out_of_order:
             held, its_answer = sender.out_of_order.pop(sender.number)
             self.handle(name, held).when_done(its_answer.follow)
+        return answer
+
+    def _handle_later(self, name: str, request: ForwardRequest, found: Future[Found]) -> Answer:
+        """Handle a request again after a lookup, as if the network had delayed it."""
+        answer: Answer = Future()
+
+        def resume(found: Future[Found]) -> None:
+            self._handle(name, request, found.result()).when_done(answer.follow)
+
+        found.when_done(resume)
         return answer
 
     def _hold(self, sender: _Sender, request: ForwardRequest) -> Answer:
@@ -163,7 +180,9 @@ class Forwarding:
         self._scheduler.at(self._scheduler.now + REORDER_TIMEOUT, refuse)
         return answer
 
-    def _append(self, name: str, sender: _Sender, request: ForwardRequest) -> Answer:
+    def _append(
+        self, name: str, sender: _Sender, request: ForwardRequest, found: Found | None
+    ) -> Answer:
         if self._state.transfer is not None:
             return Future.failed(NoQuorum("a leadership transfer is in progress"))
         size = max(map(len, request.commands), default=0)
@@ -173,7 +192,7 @@ class Forwarding:
         if not all(is_known(self._machine, payload) for payload in request.commands):
             return Future.failed(Refused("the leader does not know the format of this command"))
         try:
-            batch = self._propose(name, request)
+            batch = self._propose(name, request, found)
         except algorithm.Busy as error:
             return Future.failed(Busy(str(error)))
         except Unmeasured:  # the sender repeats the batch
@@ -191,10 +210,11 @@ class Forwarding:
             self._open.append(batch)
         return batch.answer
 
-    def _propose(self, name: str, request: ForwardRequest) -> _Batch:
-        """Append the commands for which there is disk space. Raises algorithm.Busy, Unmeasured."""
+    def _propose(self, name: str, request: ForwardRequest, found: Found | None) -> _Batch:
+        """Append the commands for which there is disk space. Raises algorithm.Busy, Unmeasured,
+        LookingUp."""
         commands = request.commands
-        refused = self._space.screen(commands)
+        refused = self._space.screen(commands, found)
         if refused:
             omitted = set(refused)
             commands = tuple(each for at, each in enumerate(commands) if at not in omitted)

@@ -20,6 +20,7 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 from itertools import count
+from typing import NamedTuple
 
 import trio
 
@@ -31,7 +32,8 @@ from raftd.node.peers.peers import Peers
 from raftd.node.requests.batches import RETRY_INTERVAL, Batch, ForwardBatches
 from raftd.node.requests.entry_size import EntrySize
 from raftd.node.requests.peer_calls import NO_LEADER
-from raftd.node.space.guard import REFUSAL, SpaceGuard, Unmeasured
+from raftd.node.space.guard import REFUSAL, LookingUp, SpaceGuard, Unmeasured
+from raftd.node.space.updates import Found
 from raftd.raft import raft as algorithm
 from raftd.raft.log import Entry
 from raftd.raft.state import LEADER
@@ -43,6 +45,13 @@ from raftd.wire.client_messages import MAX_FORWARDED
 
 LATE = "timed out waiting for a majority of the voters"
 OVERLOAD = "too many earlier writes are waiting for a majority (uncommitted_bytes)"
+
+
+class _Lookup(NamedTuple):
+    """The writes `ids`, at the front of the queue, wait to learn which of their keys exist."""
+
+    ids: frozenset[bytes]
+    found: Future[Found]
 
 
 class Writes:
@@ -70,6 +79,7 @@ class Writes:
         self._queue: Batch = {}
         self._pauses = False
         """Whether the leader has just refused a batch, or disk space must first be measured."""
+        self._lookup: _Lookup | None = None
         self._sent: Batch = {}
         """Writes that may be in the log."""
         self._sent_term = 0
@@ -116,6 +126,8 @@ class Writes:
         leads = state.role is LEADER
         if not self._queue or self._pauses:
             return
+        if self._lookup is not None and not self._lookup.found.is_done:
+            return
         if self._sent and self._sent_term != state.current_term:
             return
         if leads:
@@ -154,11 +166,19 @@ class Writes:
 
     def _screen(self, writes: Batch) -> bool:
         """Fail and remove the puts for which there is no disk space. Returns whether any writes
-        remain to be submitted. If the space must first be measured, all return to the queue."""
+        remain to be submitted. If the space must first be measured, or keys must be looked up, all
+        return to the queue."""
+        lookup, self._lookup = self._lookup, None
+        found = lookup.found.result() if lookup and writes.keys() <= lookup.ids else None
         try:
-            refused = self._space.screen([write.payload for write in writes.values()])
+            refused = self._space.screen([write.payload for write in writes.values()], found)
         except Unmeasured:
             self._pause(writes)
+            return False
+        except LookingUp as looking_up:
+            self._queue = writes | self._queue
+            self._lookup = _Lookup(frozenset(writes), looking_up.found)
+            looking_up.found.when_done(lambda _: self._scheduler.soon(self._submit))
             return False
         if not refused:
             return True
@@ -178,8 +198,14 @@ class Writes:
     # ---- on the leader
 
     def _append(self) -> None:
-        writes = {each: write for each, write in self._queue.items() if not write.abandoned}
-        self._queue.clear()
+        queued_bytes = self._proposed_bytes - next(iter(self._queue.values())).bytes_before
+        if self._space.is_ample_for(queued_bytes):
+            writes = {each: write for each, write in self._queue.items() if not write.abandoned}
+            self._queue.clear()
+        else:
+            # A batch is admitted as a whole, and a very large one could fill a small disk.
+            writes = self._take()
+            self._scheduler.soon(self._submit)
         if not self._screen(writes):
             return
         try:
@@ -201,11 +227,14 @@ class Writes:
             self._batches.send(leader, batch)
 
     def _take(self) -> Batch:
+        """Remove as many writes from the queue as fit into one message. After a lookup, later
+        writes stay behind, because they could otherwise cause one lookup after another."""
         size = 0
         batch: Batch = {}
         for each, write in list(self._queue.items()):
             full = size + len(write.payload) > self._forward_bytes or len(batch) == MAX_FORWARDED
-            if batch and full:
+            is_later = self._lookup is not None and each not in self._lookup.ids
+            if batch and (full or is_later):
                 break
             del self._queue[each]
             if not write.abandoned:

@@ -29,7 +29,11 @@ _ATTEMPTS = 3
 def measure_file_system(directory: Path) -> FileSystem:
     """The `Meter` for real disks."""
     blocks = os.statvfs(directory)
-    return FileSystem(blocks.f_blocks * blocks.f_frsize, blocks.f_bavail * blocks.f_frsize)
+    return FileSystem(
+        total_bytes=blocks.f_blocks * blocks.f_frsize,
+        free_bytes=blocks.f_bavail * blocks.f_frsize,
+        free_inodes=blocks.f_favail if blocks.f_files else None,
+    )
 
 
 class Gauge:
@@ -44,11 +48,21 @@ class Gauge:
         """The result of the last measurement, or None if the room is unknown."""
         self.usage: Usage | None = None
         """The figures from which `room` was computed."""
+        self._file_system: FileSystem | None = None
+        """The last result of the meter. It is known even if the state cannot be measured."""
         self._measured = trio.Event()
         self._measured.set()
         self._used_when_short: int | None = None
         """The store's smallest size since this node has run out of room."""
         self._takes_snapshot = False
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the last measurement found so little space that the next writes may fail."""
+        disk = self._file_system
+        if disk is None or not disk.total_bytes:
+            return False
+        return disk.usable_bytes(self._core.disk.supply.segment_bytes) <= 0
 
     async def measure(self) -> Room | None:
         """Measure the room, and return it. If the disk is slow, return the previous result."""
@@ -78,7 +92,7 @@ class Gauge:
     def _settled_usage(self, meter: Meter) -> Usage:
         """Measure again if a large file was created or deleted during the measurement."""
         for _ in range(_ATTEMPTS):
-            before = meter(self._core.disk.path)
+            before = self._file_system = meter(self._core.disk.path)
             usage = self._usage(meter)
             change = abs(usage.file_system.free_bytes - before.free_bytes)
             if change <= usage.margin_bytes // 16:
@@ -101,23 +115,26 @@ class Gauge:
 
     def _room_in(self, usage: Usage) -> Room:
         used_bytes = usage.state.used_bytes
-        leased_bytes = usage.room_bytes
+        small_bytes = usage.room_bytes
         if usage.room_bytes > 0:
             self._used_when_short = None
         else:
-            # Only the store's own growth counts against leased keys. Otherwise another program
+            # Only the store's own growth counts against small writes. Otherwise another program
             # that takes a part of the reserve would stop the locks.
             if self._used_when_short is None or used_bytes < self._used_when_short:
                 self._used_when_short = used_bytes
             growth = used_bytes - self._used_when_short
-            leased_bytes = max(leased_bytes, -COPIES * growth)
+            small_bytes = max(small_bytes, -COPIES * growth)
+        # Updates, leased keys and locks each add a quarter of the margin to the previous limit.
         return Room(
             applied_index=usage.state.applied_index,
             put_bytes=usage.room_bytes,
-            leased_bytes=leased_bytes + usage.margin_bytes // 4,
-            lock_bytes=leased_bytes + usage.margin_bytes // 2,
+            leased_bytes=small_bytes + usage.margin_bytes // 2,
+            lock_bytes=small_bytes + 3 * usage.margin_bytes // 4,
             margin_bytes=usage.margin_bytes,
             is_tight=usage.is_tight,
+            excess_bytes=usage.excess_bytes,
+            free_bytes=usage.file_system.usable_bytes(usage.segment_bytes),
         )
 
     def _conserve(self, usage: Usage) -> None:

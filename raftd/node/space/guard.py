@@ -17,26 +17,26 @@ from collections.abc import Sequence
 import trio
 
 from raftd.node.core import Core
-from raftd.node.peers.peers import PeerRefused, Peers
+from raftd.node.peers.peers import Peers
+from raftd.node.requests.reads import Reads
 from raftd.node.space.gauge import Gauge
 from raftd.node.space.ledger import UNLIMITED, Ledger, Level
-from raftd.node.space.puts import MAX_COST_PER_BYTE, Tier, demand_of
+from raftd.node.space.puts import MAX_COST_PER_BYTE, Demand, Tier, demand_of
+from raftd.node.space.reserve import COPIES
+from raftd.node.space.survey import TIMEOUT_S, Survey
+from raftd.node.space.updates import Charges, Found, Shares, look_up
 from raftd.raft.state import LEADER
 from raftd.scheduler.future import Future
-from raftd.transport.transport import Unreachable
-from raftd.wire.client_messages import ReportRequest, ReportResponse, Room
+from raftd.wire.client_messages import ReportResponse
 
 log = logging.getLogger("raftd.node")
 
 INTERVAL_S = 1.0
 """Seconds between two measurements, unless writes use up the room sooner."""
 MIN_INTERVAL_S = 0.05
-TIMEOUT_S = 1.0
-MAX_AGE_S = 5.0
-"""For this long, a voter's last measurement stands in for the responses that it misses."""
 REFUSAL = (
-    "database space exceeded: no majority of the voters has room for this write beyond the reserve"
-    " for deleting keys; delete keys or free disk space (see `raftctl doctor`)"
+    "database space exceeded: too few working voters have room for this write beyond the reserve"
+    " for deleting keys; run `raftctl doctor` for the cause and the remedy"
 )
 
 
@@ -44,27 +44,38 @@ class Unmeasured(Exception):
     """Earlier writes may have used up the room. Screen the commands again after MIN_INTERVAL_S."""
 
 
+class LookingUp(Exception):
+    """Some puts are admitted only if their keys exist. Screen the same commands again with the
+    result of `found`."""
+
+    def __init__(self, found: Future[Found]) -> None:
+        super().__init__()
+        self.found = found
+
+
 class SpaceGuard:
-    def __init__(self, core: Core, peers: Peers, gauge: Gauge) -> None:
+    def __init__(self, core: Core, peers: Peers, reads: Reads, gauge: Gauge) -> None:
         self._core = core
         self._state = core.state
         self._peers = peers
+        self._reads = reads
         self._gauge = gauge
         self.is_enabled = gauge.has_meter
         """Whether to call `run`. Otherwise all room is unknown, and every put is admitted."""
         self._term = -1
         """The term to which the ledger and all fields below belong."""
         self.ledger = Ledger()
-        self._levels = [Level(UNLIMITED, UNLIMITED)] * len(Tier)
-        self._ample_until = 0
+        self._survey = Survey(core, peers, gauge, self.ledger, self._decide)
+        self._shares = Shares()
+        self._levels = [Level(UNLIMITED, UNLIMITED, UNLIMITED)] * len(Tier)
+        self._ample_until = UNLIMITED
         """While the ledger's sum stays below this, commands need not be decoded."""
         self._resume_above = 0
         """The room that ordinary puts need. After a refusal it is more than what was left, so that
         puts do not alternate between success and failure."""
-        self._leader_decides: bool | None = None
-        """None on the leader, and on a follower until the leader has responded."""
-        self._heard_at: dict[str, float] = {}
-        self._asking: set[str] = set()
+        self._held_bytes = 0
+        self._held_until = -math.inf
+        """The cost of the largest batch that was delayed, and until when it may be repeated."""
         self._hurry = trio.Event()
         self._logged_refusal = False
 
@@ -72,25 +83,49 @@ class SpaceGuard:
     def decides(self) -> bool:
         """Whether this node decides about puts."""
         is_current = self._term == self._state.current_term
-        return is_current and (self._state.role is LEADER or self._leader_decides is False)
+        return is_current and (self._state.role is LEADER or self._survey.leader_decides is False)
 
     @property
     def is_refusing(self) -> bool:
-        """Whether this node refuses all ordinary puts."""
+        """Whether this node refuses ordinary puts."""
         return self.decides and self._levels[Tier.PUT].room_bytes <= self._resume_above
 
     @property
-    def wants_trimming(self) -> bool:
-        """Whether the history should give way to the current keys."""
+    def is_short(self) -> bool:
+        """Whether this node refuses ordinary puts, or may soon do so."""
         return self.is_refusing or (
             self.decides and self.ledger.is_tight(self._state.configuration)
         )
 
+    def lacking(self) -> list[str]:
+        """Return the voters for whose sake puts are refused."""
+        return self.ledger.lacking(self._state.configuration, self._resume_above)
+
+    def excess_bytes(self, since_index: int = 0) -> int:
+        """Return by how much the store must shrink to give ordinary puts clearly more room.
+        Measurements that lack the entry `since_index` ask for nothing."""
+        room_bytes = self._levels[Tier.PUT].room_bytes
+        return self.ledger.excess_bytes(self._state.configuration, room_bytes, since_index)
+
+    @property
+    def overdraft_bytes(self) -> int:
+        """By how much the store must shrink to restore the room for updates, leased keys and locks.
+        It is 0 until half of the room for updates is used."""
+        full_bytes = self.ledger.margin_bytes // 4
+        room_bytes = self._levels[Tier.UPDATE].room_bytes
+        return (full_bytes - room_bytes) // COPIES if room_bytes < full_bytes // 2 else 0
+
     # ---- commands
 
-    def screen(self, payloads: Sequence[bytes]) -> tuple[int, ...]:
+    def is_ample_for(self, payload_bytes: int) -> bool:
+        """Return whether commands of this size are admitted without a look at them."""
+        if self._term != self._state.current_term:
+            self._begin_term()
+        return self.ledger.spent_bytes + MAX_COST_PER_BYTE * payload_bytes < self._ample_until
+
+    def screen(self, payloads: Sequence[bytes], found: Found | None = None) -> tuple[int, ...]:
         """Return the positions of the commands to refuse, and charge for the others, which the
-        caller then proposes. Raises Unmeasured."""
+        caller then proposes. Raises Unmeasured, and LookingUp unless `found` is given."""
         if self._term != self._state.current_term:
             self._begin_term()
         ledger = self.ledger
@@ -98,32 +133,74 @@ class SpaceGuard:
         if spent_bytes < self._ample_until:
             ledger.spent_bytes = spent_bytes
             return ()
-        return () if self._leader_decides else self._screen_each(payloads)
+        if self._survey.leader_decides:
+            return ()
+        return self._screen_each([demand_of(payload) for payload in payloads], found)
 
-    def _screen_each(self, payloads: Sequence[bytes]) -> tuple[int, ...]:
+    def _screen_each(
+        self, demands: Sequence[Demand | None], found: Found | None
+    ) -> tuple[int, ...]:
         refused = []
         admitted_bytes = 0
-        for position, payload in enumerate(payloads):
-            demand = demand_of(payload)
+        is_over_limit = False
+        charges = Charges()
+        for position, demand in enumerate(demands):
             if demand is None:
                 continue
-            if demand.tier is Tier.PUT and self.is_refusing:
+            tier = demand.tier
+            cost_bytes: int | None = demand.cost_bytes
+            if not self._fits(demand, admitted_bytes):
+                tier, cost_bytes = Tier.UPDATE, None
+                if demand.unleased:
+                    if found is None:
+                        raise LookingUp(self._look_up(demands))
+                    free_bytes = self._levels[tier].room_bytes - admitted_bytes
+                    now = trio.current_time()
+                    cost_bytes = self._shares.admit(demand, found, free_bytes, charges, now)
+            if cost_bytes is None:
                 refused.append(position)
                 continue
-            level = self._levels[demand.tier]
-            left_bytes = level.room_bytes - admitted_bytes
-            if demand.cost_bytes > left_bytes:
-                refused.append(position)
-                self._note_refusal(demand.tier, left_bytes)
-                continue
-            admitted_bytes += demand.cost_bytes
-            if self.ledger.spent_bytes + admitted_bytes > level.limit_bytes:
-                self._hurry.set()
-                raise Unmeasured
-        if admitted_bytes:
-            self.ledger.spent_bytes += admitted_bytes
-            self._hurry.set()
+            admitted_bytes += cost_bytes
+            if self.ledger.spent_bytes + admitted_bytes > self._levels[tier].limit_bytes:
+                is_over_limit = True
+        if is_over_limit:
+            self._hold(admitted_bytes)
+            raise Unmeasured
+        self._charge(admitted_bytes, charges)
         return tuple(refused)
+
+    def _fits(self, demand: Demand, admitted_bytes: int) -> bool:
+        """Return whether the demand's own tier has room for it after `admitted_bytes`."""
+        if demand.tier is Tier.PUT and self.is_refusing:
+            return False
+        left_bytes = self._levels[demand.tier].room_bytes - admitted_bytes
+        if demand.cost_bytes > left_bytes:
+            self._note_refusal(demand.tier, left_bytes)
+            return False
+        return True
+
+    def _look_up(self, demands: Sequence[Demand | None]) -> Future[Found]:
+        keys = {put.key for demand in demands if demand is not None for put in demand.unleased}
+        return self._core.scheduler.in_task(look_up, self._reads, sorted(keys))
+
+    def _hold(self, cost_bytes: int) -> None:
+        """Ask the voters soon, and for a credit that covers a delayed batch."""
+        if cost_bytes >= self._waiting_bytes:
+            self._held_bytes = cost_bytes
+            self._held_until = trio.current_time() + TIMEOUT_S
+        self._hurry.set()
+
+    @property
+    def _waiting_bytes(self) -> int:
+        return self._held_bytes if trio.current_time() < self._held_until else 0
+
+    def _charge(self, cost_bytes: int, charges: Charges) -> None:
+        if cost_bytes:
+            self.ledger.spent_bytes += cost_bytes
+            self._shares.charge(charges)
+            self._hurry.set()
+        if cost_bytes >= self._held_bytes:
+            self._held_bytes = 0
 
     def _note_refusal(self, tier: Tier, left_bytes: int) -> None:
         """Refuse all ordinary puts from now on, unless the refused one was merely very large."""
@@ -135,10 +212,11 @@ class SpaceGuard:
     def _begin_term(self) -> None:
         state = self._state
         self._term = state.current_term
+        if not self.is_enabled:
+            return
         self.ledger = Ledger(state.log.last_index, MAX_COST_PER_BYTE * self._unmeasured_bytes())
+        self._survey = Survey(self._core, self._peers, self._gauge, self.ledger, self._decide)
         self._resume_above = 0
-        self._leader_decides = None
-        self._heard_at = {}
         for name in state.configuration.members:
             self.ledger.guess(name, self._gauge.room)
         self._decide()
@@ -160,28 +238,34 @@ class SpaceGuard:
         if level.room_bytes > self._resume_above:
             self._resume_above = 0
             # The other half lets writes continue while the voters measure again.
-            self._ample_until = (ledger.spent_bytes + level.limit_bytes) // 2
+            self._ample_until = (ledger.spent_bytes + level.common_limit_bytes) // 2
         if self.is_refusing and not self._logged_refusal:
-            log.warning("refusing clients' puts: no majority has disk space beyond the reserve")
+            log.warning("refusing clients' puts: %s", self.describe_shortage())
         elif self._logged_refusal and not self.is_refusing and self.decides:
             log.info("accepting clients' puts again")
         self._logged_refusal = self.is_refusing
+
+    def describe_shortage(self) -> str:
+        """Say which voters lack room, and which others cannot take their place."""
+        lacking = self.lacking()
+        verb = "has" if len(lacking) == 1 else "have"
+        causes = [f"{', '.join(lacking)} {verb} too little disk space beyond the reserve"]
+        for name, absence in self.ledger.absences(self._state.configuration).items():
+            causes.append(f"{name} {absence}")
+        return ", and ".join(causes)
 
     # ---- measurements
 
     def handle_report(self) -> Future[ReportResponse]:
         """Respond to another node's request for this node's room."""
-        return self._core.scheduler.in_task(self._respond)
-
-    async def _respond(self) -> ReportResponse:
-        return ReportResponse(b"", room=await self._gauge.measure())
+        return self._core.scheduler.in_task(self._survey.respond)
 
     async def run(self) -> None:
         await self._gauge.measure()  # for the first guesses about the other voters
         measured_index = -1
         while True:
             last_index = self._state.log.last_index
-            is_due = last_index != measured_index or self._is_tight_here or self.wants_trimming
+            is_due = last_index != measured_index or self._is_tight_here or self.is_short
             if is_due or self._hurry.is_set():
                 self._hurry = trio.Event()
                 measured_index = last_index
@@ -196,7 +280,6 @@ class SpaceGuard:
         return room is not None and room.is_tight
 
     def _start_round(self) -> None:
-        """Ask each voter in a task of its own, so that a silent one delays no decision."""
         state = self._state
         if self._term != state.current_term:
             self._begin_term()
@@ -204,34 +287,7 @@ class SpaceGuard:
         names = [state.name]
         if self.decides:
             names += [name for name in state.peers if state.configuration.is_voter(name)]
-        elif self._leader_decides is None and state.leader is not None:
+        elif self._survey.leader_decides is None and state.leader is not None:
             names.append(state.leader)
         for name in names:
-            if name not in self._asking:
-                self._asking.add(name)
-                self._core.scheduler.in_task(self._ask, name)
-
-    async def _ask(self, name: str) -> None:
-        try:
-            room = await self._room_of(name)
-        except (Unreachable, PeerRefused):
-            silence_s = trio.current_time() - self._heard_at.get(name, -math.inf)
-            if silence_s > MAX_AGE_S:
-                self.ledger.record(name, None)
-        else:
-            self._heard_at[name] = trio.current_time()
-            self.ledger.record(name, room)
-        self._asking.remove(name)
-        self._decide()
-
-    async def _room_of(self, name: str) -> Room | None:
-        if name == self._state.name:
-            return await self._gauge.measure()
-        response = await self._peers.call(name, ReportRequest(room=True), TIMEOUT_S)
-        if not isinstance(response, ReportResponse):
-            return None
-        if name == self._state.leader and self._leader_decides is None:
-            # 0.6.0 ignores the question, and sends its ordinary report.
-            self._leader_decides = not response.report
-            self._hurry.set()
-        return response.room
+            self._survey.ask(name, self._waiting_bytes)

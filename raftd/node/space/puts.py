@@ -29,13 +29,17 @@ class Tier(IntEnum):
     """The kinds of puts. Each may use more of the reserve than the previous one."""
 
     PUT = 0
-    LEASED = 1
-    LOCK = 2
+    UPDATE = 1
+    """A small put that replaces a key, if it does not fit as an ordinary one (updates.py)."""
+    LEASED = 2
+    LOCK = 3
 
 
 class Demand(NamedTuple):
     tier: Tier
     cost_bytes: int
+    unleased: tuple[Put | Assign, ...] = ()
+    """The puts without a lease, if the write is small. It is an update if all their keys exist."""
 
 
 def demand_of(payload: bytes) -> Demand | None:
@@ -50,10 +54,11 @@ def demand_of(payload: bytes) -> Demand | None:
     puts = [put for put in _puts_in(commands.unwrapped(command)) if not put.key.startswith(HIDDEN)]
     if not puts:
         return None
-    cost_bytes = COPIES * sum(map(_stored_bytes, puts))
+    cost_bytes = sum(map(cost_of, puts))
     if sum(len(put.key) + len(put.value) for put in puts) > SMALL_WRITE_BYTES:
         return Demand(Tier.PUT, cost_bytes)
-    return Demand(min(map(_tier_of, puts)), cost_bytes)
+    unleased = tuple(put for put in puts if not put.lease)
+    return Demand(min(map(_tier_of, puts)), cost_bytes, unleased)
 
 
 def _puts_in(command: BaseCommand) -> Iterator[Put | Assign]:
@@ -64,15 +69,15 @@ def _puts_in(command: BaseCommand) -> Iterator[Put | Assign]:
             yield from _puts_in(operation)
 
 
-def _stored_bytes(put: Put | Assign) -> int:
-    """Return the most that a put adds to the tables. Their pages may be only half full."""
+def cost_of(put: Put | Assign) -> int:
+    """Return the most room that a put takes. The tables' pages may be only half full."""
     event_bytes = EVENT_BYTES + len(put.key) + len(put.value)
     event_bytes += min(event_bytes, PAGE_BYTES)
     index_bytes = 2 * (_INDEX_ROW_BYTES + len(put.key))
     if len(put.key) > _INLINE_KEY_BYTES:
         index_bytes = len(put.key) + PAGE_BYTES + _INLINE_KEY_BYTES
     indexes = 2 if put.lease else 1
-    return event_bytes + indexes * index_bytes
+    return COPIES * (event_bytes + indexes * index_bytes)
 
 
 def _tier_of(put: Put | Assign) -> Tier:

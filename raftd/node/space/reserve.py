@@ -12,9 +12,13 @@ The reserve has these parts. docs/reference/limits.md describes them for adminis
 
 from __future__ import annotations
 
+from bisect import bisect_left
+
 import msgspec
+from msgspec.structs import replace
 
 from raftd.state_machine.state_machine import StateSize
+from raftd.storage.supply import SMALL
 
 COPIES = 6
 """The most room that one more byte in the store takes: once each in the log, the state and the
@@ -23,14 +27,37 @@ _LOG_SEGMENTS = 3
 """The active segment, the spare one, and a full one that the next snapshot deletes."""
 _MAX_DELETION_BYTES = 1 << 30
 """One command deletes at most 65,535 keys, so a larger store is deleted in several steps."""
-_MAX_MARGIN_BYTES = 128 << 20
+MAX_MARGIN_BYTES = 128 << 20
 _MAX_SMALL_STORE_BYTES = 16 << 20
+_MIN_INODES = 4
+"""For a log segment, a snapshot, and the temporary files of small documents."""
+
+
+def next_room_bytes(room_bytes: int, margin_bytes: int) -> int:
+    """Return the room that would be a clear improvement on `room_bytes`: twice as much, or enough
+    to be ample, and at least an eighth of the margin more than nothing."""
+    room_bytes = max(0, room_bytes)
+    return room_bytes + max(margin_bytes // 8, min(room_bytes, margin_bytes - room_bytes))
 
 
 class FileSystem(msgspec.Struct, frozen=True):
     total_bytes: int
     """0 if the file system does not report its size."""
     free_bytes: int
+    free_inodes: int | None = None
+    """None if the file system has no fixed number of them."""
+
+    @property
+    def margin_bytes(self) -> int:
+        """The part of the reserve for SQLite's write-ahead log and for small writes."""
+        return min(self.total_bytes // 8, MAX_MARGIN_BYTES)
+
+    def usable_bytes(self, segment_bytes: int) -> int:
+        """Return the free space beyond the least that a node needs to keep working: a small log
+        segment, and a little for the state. The disk is full unless the result is positive."""
+        least_bytes = min(segment_bytes // SMALL, self.margin_bytes) + self.margin_bytes // 16
+        has_inodes = self.free_inodes is None or self.free_inodes >= _MIN_INODES
+        return (self.free_bytes if has_inodes else 0) - least_bytes
 
 
 class Usage(msgspec.Struct, frozen=True):
@@ -59,8 +86,7 @@ class Usage(msgspec.Struct, frozen=True):
 
     @property
     def margin_bytes(self) -> int:
-        """The part of the reserve for SQLite's write-ahead log and for writes of leased keys."""
-        return min(self.file_system.total_bytes // 8, _MAX_MARGIN_BYTES)
+        return self.file_system.margin_bytes
 
     @property
     def checkpoint_bytes(self) -> int:
@@ -110,3 +136,26 @@ class Usage(msgspec.Struct, frozen=True):
         """Whether space is needed, and a new snapshot would be much smaller than the current."""
         saving = self.snapshot_bytes - self.state.used_bytes
         return self.is_near_reserve and saving > self.margin_bytes // 8
+
+    @property
+    def excess_bytes(self) -> int:
+        """By how much the store must shrink to give puts clearly more room. It is 0 if the room is
+        ample, and more than the store's size if even an empty store would not help."""
+        if self.room_bytes > 3 * self.margin_bytes:
+            return 0
+        wanted_bytes = next_room_bytes(self.room_bytes, self.margin_bytes)
+        amounts = range(self.state.used_bytes + 1)
+        return bisect_left(amounts, True, key=lambda n: self._shrunk(n).room_bytes > wanted_bytes)
+
+    def _shrunk(self, freed_bytes: int) -> Usage:
+        """Return the usage after the store has shrunk, and after the snapshot that this causes."""
+        used_bytes = self.state.used_bytes - freed_bytes
+        free_bytes = self.state.free_bytes + freed_bytes
+        usage = replace(
+            self, state=replace(self.state, used_bytes=used_bytes, free_bytes=free_bytes)
+        )
+        disk = self.file_system
+        if not usage.wants_snapshot or disk.free_bytes < used_bytes:
+            return usage
+        disk = replace(disk, free_bytes=disk.free_bytes + self.snapshot_bytes - used_bytes)
+        return replace(usage, file_system=disk, snapshot_bytes=used_bytes)

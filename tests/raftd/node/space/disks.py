@@ -27,6 +27,7 @@ class SmallDisk:
         self.total_bytes = total_bytes
         self.filler_bytes = 0
         """What other programs have written."""
+        self.free_inodes = None
         self.least_free_bytes = total_bytes
 
     def free_bytes(self):
@@ -40,7 +41,7 @@ class SmallDisk:
         self.filler_bytes += self.free_bytes() - free_bytes
 
     def __call__(self, _directory):
-        return FileSystem(self.total_bytes, max(0, self.free_bytes()))
+        return FileSystem(self.total_bytes, max(0, self.free_bytes()), self.free_inodes)
 
     def watch(self, host):
         """Also measure when the files are largest: after a snapshot, and during a checkpoint."""
@@ -71,9 +72,9 @@ async def small_disks(directory, *sizes, **options):
 
 
 @asynccontextmanager
-async def led_by_n1(directory, *sizes):
+async def led_by_n1(directory, *sizes, **options):
     """Like `small_disks`, but the host with the first disk is the leader."""
-    async with small_disks(directory, *sizes, priorities={"n1": 2}) as cluster:
+    async with small_disks(directory, *sizes, priorities={"n1": 2}, **options) as cluster:
         while (leader := await cluster.leader()).name != "n1":
             await leader.node.transfer_leadership("n1", timeout=5)
         yield cluster

@@ -162,7 +162,7 @@ async def test_a_leader_with_room_refuses_if_the_others_have_none(tmp_path):
         await trio.sleep(3)
         assert not await accepts_puts(leader)
         await trio.sleep(5)
-        assert await accepts_puts(leader), "the room of a silent member is unknown"
+        assert not await accepts_puts(leader)
 
 
 @pytest.mark.long

@@ -55,7 +55,7 @@ def test_no_command_costs_more_than_the_estimate_from_its_size(key_bytes):
 def test_both_halves_of_a_joint_configuration_need_a_majority_with_room():
     ledger = Ledger()
     for name in "de":
-        ledger.record(name, Room(0, -1, 0, 0, 0, True))
+        ledger.record(name, Room(0, -1, 0, 0, 0, True), saved_index=0)
     assert ledger.level(Configuration(tuple("abcde")), Tier.PUT).room_bytes == UNLIMITED
     joint = Configuration(tuple("abc"), outgoing_voters=tuple("cde"))
     assert ledger.level(joint, Tier.PUT).room_bytes == -1
