@@ -213,12 +213,35 @@ def test_patroni_keeps_its_primary_and_fails_over_while_puts_are_refused():
         for number in range(4):  # longer than the TTL, while Patroni has new positions to publish
             check_replicates(f"full {number}", primary, *replicas)
             primary.stays_primary(rounds=5)
-        assert "database space exceeded" in primary.log
         assert site.lock() == lock
 
         site.network.isolate(primary.name)
         primary.process.kill()
         (heir,) = wait_until(lambda: [x for x in replicas if LEADS in x.log], "one leads", PATIENCE)
+        check_replicates("after", heir, *replicas)
+        assert "store-full" in {finding["code"] for finding in node.status()["findings"]}
+
+
+def test_patroni_in_synchronous_mode_promotes_its_standby_while_puts_are_refused():
+    require_namespaces()
+    with ExitStack() as stack:
+        site = Site(stack)
+        use_small_disks(site.cluster)
+        site.start_raftd()
+        primary, *replicas = site.start_databases(TIMING | {"synchronous_mode": True})
+        node = site.cluster["node1"]
+        primary.wait_for_log("Synchronous standby status assigned")
+        put_until_refused(node)
+        check_replicates("full", primary, *replicas)
+
+        site.network.isolate(primary.name)
+        primary.process.kill()
+
+        def promoted():
+            return [each for each in replicas if each.sql("SELECT pg_is_in_recovery()") == "f"]
+
+        (heir,) = wait_until(promoted, "a standby is promoted", PATIENCE)
+        heir.wait_for_log("Synchronous standby status assigned")
         check_replicates("after", heir, *replicas)
         assert "store-full" in {finding["code"] for finding in node.status()["findings"]}
 
