@@ -210,6 +210,8 @@ class ReportRequest(msgspec.Struct, frozen=True, tag="report?", omit_defaults=Tr
     """Asks for the node's `Room` instead of its report."""
     compare: bool = False
     """Asks the leader to make all members hash their tables: see raftd.node.integrity."""
+    puts_index: Counter = 0
+    """With `room`, the last entry at which the sender accepted ordinary puts. 0.7.0 ignores it."""
 
 
 RoomBytes = Annotated[int, msgspec.Meta(ge=-(2**63), le=2**63 - 1)]

@@ -53,7 +53,9 @@ class Gauge:
         self._measured = trio.Event()
         self._measured.set()
         self._used_when_short: int | None = None
-        """The store's smallest size since this node has run out of room."""
+        """The store's smallest size since this node has run out of room and puts are refused."""
+        self.puts_index = 0
+        """The last entry at which a leader was known to accept ordinary puts."""
         self._takes_snapshot = False
 
     @property
@@ -118,6 +120,11 @@ class Gauge:
         small_bytes = usage.room_bytes
         if usage.room_bytes > 0:
             self._used_when_short = None
+        elif self.room is not None and self.room.applied_index < self.puts_index:
+            # The other voters had room for the new entries. If one of them stops, its services must
+            # still be able to fail over.
+            self._used_when_short = used_bytes
+            small_bytes = 0
         else:
             # Only the store's own growth counts against small writes. Otherwise another program
             # that takes a part of the reserve would stop the locks.

@@ -256,9 +256,9 @@ class SpaceGuard:
 
     # ---- measurements
 
-    def handle_report(self) -> Future[ReportResponse]:
+    def handle_report(self, puts_index: int = 0) -> Future[ReportResponse]:
         """Respond to another node's request for this node's room."""
-        return self._core.scheduler.in_task(self._survey.respond)
+        return self._core.scheduler.in_task(self._survey.respond, puts_index)
 
     async def run(self) -> None:
         await self._gauge.measure()  # for the first guesses about the other voters
@@ -286,6 +286,8 @@ class SpaceGuard:
         self.ledger.mark(state.log.last_index)
         names = [state.name]
         if self.decides:
+            if not self.is_refusing and self.ledger.is_settled(state.configuration):
+                self._gauge.puts_index = state.log.last_index
             names += [name for name in state.peers if state.configuration.is_voter(name)]
         elif self._survey.leader_decides is None and state.leader is not None:
             names.append(state.leader)

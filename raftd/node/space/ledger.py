@@ -54,9 +54,11 @@ class _Account(NamedTuple):
     """The cost of the writes that the voter has saved, and of a batch that waited for its response.
     A majority relies on the voter only up to one credit beyond that."""
     absence: Absence | None = None
+    is_guess: bool = False
+    """Whether the voter has neither responded nor failed to respond yet."""
 
 
-_NOT_ASKED = _Account(None, 0, 0)
+_NOT_ASKED = _Account(None, 0, 0, is_guess=True)
 
 
 class Level(NamedTuple):
@@ -86,26 +88,24 @@ class Ledger:
     def guess(self, name: str, own_room: Room | None) -> None:
         """Limit the writes until a voter responds. A guess can delay a put, but not refuse it."""
         limit_bytes = min(self.spent_bytes + _GUESS_BYTES, _bytes_for(Tier.PUT, own_room))
-        self._accounts[name] = _Account(None, limit_bytes, limit_bytes)
+        self._accounts[name] = _Account(None, limit_bytes, limit_bytes, is_guess=True)
 
     def record(
         self,
         name: str,
         room: Room | None,
-        saved_index: int | None,
+        saved_index: int,
         held_bytes: int = 0,
         absence: Absence | None = None,
     ) -> None:
         """Record a voter's measurement. A `room` of None is unknown.
 
-        `saved_index` is None for this node, which needs no credit. The credit grows by
-        `held_bytes`, the cost of a batch that was already waiting when the voter was asked."""
+        `saved_index` is the last entry that the voter has saved. `held_bytes` is the cost of a
+        batch that was already waiting when the voter was asked."""
         limit_bytes = UNLIMITED
         if room is not None:
             limit_bytes = max(self._marks[0].spent_bytes, self._spent_up_to(room.applied_index))
-        confirmed_bytes = UNLIMITED
-        if saved_index is not None:
-            confirmed_bytes = self._spent_up_to(saved_index) + held_bytes
+        confirmed_bytes = self._spent_up_to(saved_index) + held_bytes
         self._accounts[name] = _Account(room, limit_bytes, confirmed_bytes, absence)
 
     def record_silence(self, name: str) -> None:
@@ -134,6 +134,11 @@ class Ledger:
         """Return the voters that do not help to commit."""
         accounts = {name: self._account(name) for name in _voters(members)}
         return {name: account.absence for name, account in accounts.items() if account.absence}
+
+    def is_settled(self, members: Configuration) -> bool:
+        """Return whether a majority responds, and no voter's room is a guess."""
+        has_guess = any(self._account(name).is_guess for name in _voters(members))
+        return not has_guess and bool(self.counted(members))
 
     def counted(self, members: Configuration) -> list[str]:
         """Return the voters whose room counts: those that help to commit, or all that respond if a
@@ -227,6 +232,8 @@ def _bytes_for(tier: Tier, room: Room | None, *, is_relied_on: bool = False) -> 
     if the voter `is_relied_on` to replace another."""
     if room is None:
         return UNLIMITED
+    if tier >= Tier.LEASED and is_relied_on and room.free_bytes is None:
+        return UNLIMITED  # 0.7.0 charges these tiers for puts that the other voters had room for
     if tier is Tier.LOCK:
         return room.lock_bytes
     if tier is Tier.LEASED:

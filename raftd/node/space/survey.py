@@ -54,8 +54,9 @@ class Survey:
             self._asking.add(name)
             self._core.scheduler.in_task(self._ask, name, held_bytes)
 
-    async def respond(self) -> ReportResponse:
+    async def respond(self, puts_index: int = 0) -> ReportResponse:
         """Measure this node's room for a survey."""
+        self._gauge.puts_index = max(self._gauge.puts_index, puts_index)
         room = await self._gauge.measure()
         health = self._core.health
         is_failing = health.problem is not None or health.wrong_state is not None
@@ -63,9 +64,7 @@ class Survey:
 
     async def _ask(self, name: str, held_bytes: int) -> None:
         if name == self._state.name:
-            response = await self.respond()
-            absence = Absence.FAILING if response.is_failing else None
-            self._ledger.record(name, response.room, None, absence=absence)
+            self._record(name, await self.respond(), held_bytes)
         else:
             await self._ask_peer(name, held_bytes)
         self._asking.remove(name)
@@ -73,8 +72,9 @@ class Survey:
 
     async def _ask_peer(self, name: str, held_bytes: int) -> None:
         asked_at = trio.current_time()
+        request = ReportRequest(room=True, puts_index=self._gauge.puts_index)
         try:
-            response = await self._peers.call(name, ReportRequest(room=True), TIMEOUT_S)
+            response = await self._peers.call(name, request, TIMEOUT_S)
         except (Unreachable, PeerRefused):
             progress = self._state.progress.get(name)
             if progress is None or progress.last_contact <= asked_at or not progress.answers:
@@ -88,6 +88,9 @@ class Survey:
             elif name == self._state.leader and self.leader_decides is None:
                 # 0.6.0 ignores the question, and sends its ordinary report.
                 self.leader_decides = not response.report
+        self._record(name, response, held_bytes)
+
+    def _record(self, name: str, response: ReportResponse, held_bytes: int) -> None:
         saved_index = self._saved_index(name)
         absence = Absence.BEHIND if self._is_behind(name, saved_index) else None
         if response.is_failing:
@@ -95,7 +98,9 @@ class Survey:
         self._ledger.record(name, response.room, saved_index, held_bytes, absence)
 
     def _saved_index(self, name: str) -> int:
-        """Return the last entry that a voter has saved. Only a leader can tell that one lags."""
+        """Return the last entry that a voter has saved. Only a leader can tell that another lags."""
+        if name == self._state.name:
+            return self._state.persisted_index
         progress = self._state.progress.get(name)
         return self._state.log.last_index if progress is None else progress.match_index
 

@@ -11,7 +11,8 @@ from raftd.node.admin.spares import DISK_FULL
 from raftd.node.space.ledger import UNLIMITED, Ledger
 from raftd.node.space.puts import Tier
 from raftd.raft.configuration import Configuration
-from raftd.state_machine.kv.commands import Put
+from raftd.state_machine.kv.commands import LeaseGrant, Put
+from raftd.state_machine.kv.locks import key_of
 from raftd.storage.disk import DiskFull
 from raftd.wire.client_messages import Room
 from tests.raftd.api.findings import found
@@ -45,6 +46,22 @@ async def test_a_stopped_voter_does_not_count_until_it_is_back(tmp_path):
         assert "Start or reconnect n2" in cause
         await cluster.start("n2")
         await until_puts_resume(leader)
+
+
+@pytest.mark.parametrize("stopped", ["n2", pytest.param("n1", marks=pytest.mark.long)])
+async def test_a_failover_works_on_a_voter_that_has_long_used_its_reserve(tmp_path, stopped):
+    async with led_by_n1(tmp_path, LARGE, LARGE, 3 * MIB) as cluster:
+        host = cluster["n3"]
+        lease = (await do(host, LeaseGrant(600_000))).revision
+        assert await do(host, Put(b"sync", b"n2"))
+        for number in range(30):
+            assert await do(host, Put(b"junk/%d" % number, bytes(20_000)))
+        await cluster.crash(stopped)
+        await trio.sleep(6)
+        assert not await accepts_puts(host)
+        assert await do(host, Put(key_of(b"lock", lease), b"", lease))
+        assert await do(host, Put(b"leader", b"n3", lease))
+        assert await do(host, Put(b"sync", b"n3"))
 
 
 @pytest.mark.long

@@ -33,8 +33,10 @@ def nodes_without_a_meter_are_old(monkeypatch):
     """Like 0.6.0, they refuse nothing, and send their ordinary report instead of their room."""
     plain = SpaceGuard.handle_report
 
-    def handle_report(guard):
-        return plain(guard) if guard.is_enabled else Future.done(ReportResponse(b"{}"))
+    def handle_report(guard, puts_index):
+        if guard.is_enabled:
+            return plain(guard, puts_index)
+        return Future.done(ReportResponse(b"{}"))
 
     monkeypatch.setattr(SpaceGuard, "handle_report", handle_report)
 

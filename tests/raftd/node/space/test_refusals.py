@@ -171,7 +171,7 @@ async def test_an_idle_cluster_asks_nobody_for_room(tmp_path, monkeypatch):
         await trio.sleep(13)  # the first comparison of the states adds entries
         asked = []
         plain = SpaceGuard.handle_report
-        monkeypatch.setattr(SpaceGuard, "handle_report", lambda s: asked.append(s) or plain(s))
+        monkeypatch.setattr(SpaceGuard, "handle_report", lambda *a: asked.append(a) or plain(*a))
         await trio.sleep(5)
         assert not asked
         await accepts_puts(await cluster.leader())
