@@ -211,7 +211,10 @@ class ReportRequest(msgspec.Struct, frozen=True, tag="report?", omit_defaults=Tr
     compare: bool = False
     """Asks the leader to make all members hash their tables: see raftd.node.integrity."""
     puts_index: Counter = 0
-    """With `room`, the last entry at which the sender accepted ordinary puts. 0.7.0 ignores it."""
+    """With `room`, the last entry at which the sender accepted ordinary puts. 0.7.0 ignores this
+    field and the next."""
+    accepts_puts: bool = False
+    """With `room`, whether the sender still accepts them."""
 
 
 RoomBytes = Annotated[int, msgspec.Meta(ge=-(2**63), le=2**63 - 1)]

@@ -120,7 +120,7 @@ class Dispatcher:
         if request.handover is not None:
             return self._handovers.handle(sender, request.handover)
         if request.room:
-            return self._space.handle_report(request.puts_index)
+            return self._space.handle_report(request)
         if request.compare:
             self._checks.mark_tables()
         if request.is_slow:

@@ -56,6 +56,8 @@ class Gauge:
         """The store's smallest size since this node has run out of room and puts are refused."""
         self.puts_index = 0
         """The last entry at which a leader was known to accept ordinary puts."""
+        self._measured_puts_index = 0
+        """How far towards `puts_index` the last measurement reached."""
         self._takes_snapshot = False
 
     @property
@@ -120,7 +122,7 @@ class Gauge:
         small_bytes = usage.room_bytes
         if usage.room_bytes > 0:
             self._used_when_short = None
-        elif self.room is not None and self.room.applied_index < self.puts_index:
+        elif self._measured_puts_index < self.puts_index:
             # The other voters had room for the new entries. If one of them stops, its services must
             # still be able to fail over.
             self._used_when_short = used_bytes
@@ -132,6 +134,7 @@ class Gauge:
                 self._used_when_short = used_bytes
             growth = used_bytes - self._used_when_short
             small_bytes = max(small_bytes, -COPIES * growth)
+        self._measured_puts_index = min(usage.state.applied_index, self.puts_index)
         # Updates, leased keys and locks each add a quarter of the margin to the previous limit.
         return Room(
             applied_index=usage.state.applied_index,

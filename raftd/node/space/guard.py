@@ -27,7 +27,7 @@ from raftd.node.space.survey import TIMEOUT_S, Survey
 from raftd.node.space.updates import Charges, Found, Shares, look_up
 from raftd.raft.state import LEADER
 from raftd.scheduler.future import Future
-from raftd.wire.client_messages import ReportResponse
+from raftd.wire.client_messages import ReportRequest, ReportResponse
 
 log = logging.getLogger("raftd.node")
 
@@ -78,6 +78,8 @@ class SpaceGuard:
         """The cost of the largest batch that was delayed, and until when it may be repeated."""
         self._hurry = trio.Event()
         self._logged_refusal = False
+        self._leader_accepted_puts = False
+        """Whether the last leader, which may be this node, accepted puts in its last round."""
 
     @property
     def decides(self) -> bool:
@@ -256,9 +258,12 @@ class SpaceGuard:
 
     # ---- measurements
 
-    def handle_report(self, puts_index: int = 0) -> Future[ReportResponse]:
+    def handle_report(self, request: ReportRequest) -> Future[ReportResponse]:
         """Respond to another node's request for this node's room."""
-        return self._core.scheduler.in_task(self._survey.respond, puts_index)
+        if request.puts_index:
+            self._gauge.puts_index = max(self._gauge.puts_index, request.puts_index)
+            self._leader_accepted_puts = request.accepts_puts
+        return self._core.scheduler.in_task(self._survey.respond)
 
     async def run(self) -> None:
         await self._gauge.measure()  # for the first guesses about the other voters
@@ -286,10 +291,18 @@ class SpaceGuard:
         self.ledger.mark(state.log.last_index)
         names = [state.name]
         if self.decides:
-            if not self.is_refusing and self.ledger.is_settled(state.configuration):
+            is_settled = self.ledger.is_settled(state.configuration)
+            # Puts may have entered the log since the last round, also under another leader.
+            if self._leader_accepted_puts or (is_settled and not self.is_refusing):
                 self._gauge.puts_index = state.log.last_index
+            self._leader_accepted_puts = is_settled and not self.is_refusing
             names += [name for name in state.peers if state.configuration.is_voter(name)]
         elif self._survey.leader_decides is None and state.leader is not None:
             names.append(state.leader)
+        request = ReportRequest(
+            room=True,
+            puts_index=self._gauge.puts_index if self.decides else 0,
+            accepts_puts=self._leader_accepted_puts,
+        )
         for name in names:
-            self._survey.ask(name, self._waiting_bytes)
+            self._survey.ask(name, request, self._waiting_bytes)

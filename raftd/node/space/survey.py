@@ -47,32 +47,30 @@ class Survey:
         self._asking: set[str] = set()
         self._due: dict[str, _Due] = {}
 
-    def ask(self, name: str, held_bytes: int) -> None:
+    def ask(self, name: str, request: ReportRequest, held_bytes: int) -> None:
         """Ask a voter in a task of its own, so that a silent one delays no decision. `held_bytes`
         is the cost of the largest batch that waits for the responses."""
         if name not in self._asking:
             self._asking.add(name)
-            self._core.scheduler.in_task(self._ask, name, held_bytes)
+            self._core.scheduler.in_task(self._ask, name, request, held_bytes)
 
-    async def respond(self, puts_index: int = 0) -> ReportResponse:
+    async def respond(self) -> ReportResponse:
         """Measure this node's room for a survey."""
-        self._gauge.puts_index = max(self._gauge.puts_index, puts_index)
         room = await self._gauge.measure()
         health = self._core.health
         is_failing = health.problem is not None or health.wrong_state is not None
         return ReportResponse(b"", room=room, is_failing=is_failing)
 
-    async def _ask(self, name: str, held_bytes: int) -> None:
+    async def _ask(self, name: str, request: ReportRequest, held_bytes: int) -> None:
         if name == self._state.name:
             self._record(name, await self.respond(), held_bytes)
         else:
-            await self._ask_peer(name, held_bytes)
+            await self._ask_peer(name, request, held_bytes)
         self._asking.remove(name)
         self._on_change()
 
-    async def _ask_peer(self, name: str, held_bytes: int) -> None:
+    async def _ask_peer(self, name: str, request: ReportRequest, held_bytes: int) -> None:
         asked_at = trio.current_time()
-        request = ReportRequest(room=True, puts_index=self._gauge.puts_index)
         try:
             response = await self._peers.call(name, request, TIMEOUT_S)
         except (Unreachable, PeerRefused):

@@ -9,6 +9,7 @@ from raftctl.diagnosis.explain import records
 from raftd.node.admin.trimming import GRACE_S
 from raftd.state_machine.kv import queries
 from raftd.state_machine.kv.commands import Put, Trim, Txn
+from raftd.wire.client_messages import ReportRequest
 from tests.raftd.api.findings import found
 from tests.raftd.node.space.disks import MIB, accepts_puts, do, small_disks, until_puts_resume
 
@@ -27,7 +28,7 @@ def trims(host):
 async def leave_room(cluster, room_bytes):
     """Let another program take all but `room_bytes` beyond the reserve."""
     for _ in range(2):  # the node first frees what it can without trimming
-        response = await cluster["n1"].node.space.handle_report()
+        response = await cluster["n1"].node.space.handle_report(ReportRequest(room=True))
         cluster.meters["n1"].filler_bytes += response.room.put_bytes - room_bytes
         await accepts_puts(cluster["n1"])
         await trio.sleep(2)

@@ -33,9 +33,9 @@ def nodes_without_a_meter_are_old(monkeypatch):
     """Like 0.6.0, they refuse nothing, and send their ordinary report instead of their room."""
     plain = SpaceGuard.handle_report
 
-    def handle_report(guard, puts_index):
+    def handle_report(guard, request):
         if guard.is_enabled:
-            return plain(guard, puts_index)
+            return plain(guard, request)
         return Future.done(ReportResponse(b"{}"))
 
     monkeypatch.setattr(SpaceGuard, "handle_report", handle_report)
