@@ -96,7 +96,7 @@ class Survey:
         self._ledger.record(name, response.room, saved_index, held_bytes, absence)
 
     def _saved_index(self, name: str) -> int:
-        """Return the last entry that a voter has saved. Only a leader can tell that another lags."""
+        """Return the last entry that a voter has saved. Only a leader knows that of others."""
         if name == self._state.name:
             return self._state.persisted_index
         progress = self._state.progress.get(name)

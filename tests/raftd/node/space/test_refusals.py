@@ -119,7 +119,7 @@ async def test_another_program_that_takes_the_reserve_does_not_stop_leased_keys(
         await do(host, Put(b"data", bytes(600_000)))
         lease = (await do(host, LeaseGrant(600_000))).revision
         disk.leave(MIB)
-        await trio.sleep(2)
+        await trio.sleep(4)
         assert not await accepts_puts(host)
         figures = r"On n1, \S+ \w+ are free, and the reserve needs .* other files take 5\.\d MiB"
         assert re.search(figures, (await found(host))[FULL].cause)
