@@ -179,7 +179,6 @@ class Node:
         )
         for facts in (network_facts, self.keys.facts, self.peers.facts, self.old_cluster.facts):
             examination.add_source(facts)
-        examination.add_source(self.peers.clones.duplicates.facts)
         self._trimming = Trimming(core, self.reads, self.writes, self.space, self.recorder)
         space_warnings = SpaceWarnings(core, gauge, self.space, self._trimming)
         examination.add_source(space_warnings.facts, space_warnings.refresh)

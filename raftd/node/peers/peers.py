@@ -103,9 +103,10 @@ class Peers:
         """The sender and time of the last request from a non-member with another cluster ID."""
 
     def facts(self) -> Iterator[Fact]:
-        """Report outdated addresses, and that another cluster calls this node."""
+        """Report outdated addresses, duplicated members, and calls from another cluster."""
         yield from self._foreign_facts()
         yield from self.routes.facts()
+        yield from self.clones.duplicates.facts()
 
     def _foreign_facts(self) -> Iterator[Fact]:
         if self._foreign_call is None:
