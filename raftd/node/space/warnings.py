@@ -42,13 +42,12 @@ _WAIT_FOR_TRIMMING = (
     " values, make it write less, or add disk space"
 )
 _FILLED_BY_RAFTD = (
-    "raftd's own data takes most of this disk, and deleting keys does not free it, because the node"
-    " cannot apply the deletion. Enlarge the disk, or replace the member's data while the other"
-    " voters accept writes: save a backup with `raftctl snapshot save FILE`, delete the keys that"
-    " you do not need, erase the whole history with `raftctl kv trim`, and run"
-    " `raftctl snapshot take` on each other member. Then run `raftctl members remove {name}`, stop"
-    " the node, move the contents of its data directory to another file system, and add it again"
-    " with `raftctl members add {name} ADDRESS`"
+    "raftd's own data takes most of this disk, and deleting keys alone does not free it, because"
+    " the node cannot apply the deletion. Enlarge the disk, or delete the keys that you do not need"
+    " and wait until they have left the history. Then run `raftctl snapshot take` on each other"
+    " member, and `systemctl restart raftd@{name}` here, so that a smaller snapshot replaces this"
+    ' data. If the disk stays full, follow "A disk is full" in troubleshooting/runbooks.md in the'
+    " manual"
 )
 
 

@@ -152,8 +152,8 @@ async def test_doctor_has_a_remedy_for_a_follower_that_raftd_itself_has_filled(t
         assert await accepts_puts(leader)
         await until(lambda: follower.node.core.health.problem is not None)
         cause = (await found(leader))["disk-full", "n3"].cause
-        assert "raftctl members remove n3" in cause
+        assert "systemctl restart raftd@n3" in cause
         for command in suggested_commands.quoted_in(cause):
             suggested_commands.parse(command.split(), is_complete=True)
         cluster.meters["n3"].leave(0)
-        assert "members remove" not in (await found(leader))["disk-full", "n3"].cause
+        assert "restart" not in (await found(leader))["disk-full", "n3"].cause
