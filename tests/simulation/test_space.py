@@ -5,7 +5,7 @@ is partitioned, while clients write as fast as they can through the others. The 
 a disk that they have outgrown counts as failed. The voters that are left with a disk must remain a
 majority, and must be able to delete the keys.
 
-RAFTD_SPACE_SEEDS=300 runs more seeds.
+SPACE_SEEDS=300 runs more seeds.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from tests.raftd.node.cluster import HEARTBEAT_S
 from tests.raftd.node.space.disks import LARGE, MIB, delete_all, do, small_disks
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("autojump_clock")]
-SEEDS = int(os.environ.get("RAFTD_SPACE_SEEDS", "6"))
+SEEDS = int(os.environ.get("SPACE_SEEDS", "6"))
 SMALL_SIZES = (2 * MIB, 3 * MIB)
 UNREPORTED = 0
 """The size of a file system that reports none."""

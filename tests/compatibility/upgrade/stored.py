@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager, closing
 import trio
 
 from raftd.daemon.formats import prepare
+from raftd.daemon.reserve import Reserve
 from raftd.node.core import NodeSettings
 from raftd.raft.state import Settings
 from raftd.state_machine import database, features
@@ -34,7 +35,7 @@ def unpack_with_hosts(name, directory):
 async def upgraded(directory, names, level=features.SUPPORTED):
     """Run the nodes until they have applied the same log."""
     for name in names:
-        prepare(directory / name, name)
+        prepare(directory / name, name, Reserve(directory / name))
     settings = NodeSettings(Settings(), check_interval=0.3, feature_level=level)
     async with trio.open_nursery() as nursery:
         cluster = Cluster(directory, nursery, names, settings, 2 << 20, Weather())

@@ -11,6 +11,7 @@ from click.testing import CliRunner
 
 from raftd.cli import cli
 from raftd.daemon.formats import prepare
+from raftd.daemon.reserve import Reserve
 from raftd.errors import NoSuchState
 from raftd.node.applying import restoring
 from raftd.offline.migration import KEPT, KEYS
@@ -123,7 +124,7 @@ def test_the_tools_for_stopped_nodes_read_an_old_directory_and_change_nothing(tm
 
 def keys_after_start(directory):
     """Start as the daemon does, and apply the whole log."""
-    prepare(directory, "node1")
+    prepare(directory, "node1", Reserve(directory))
     disk = Disk.open(directory, name="node1", cluster_id=bytes(16), initial=None)
     with closing(disk), closing(SqliteState(directory / "state")) as state:
         if state.last_applied < disk.snapshot.last_included_index:
@@ -149,7 +150,7 @@ async def test_skipped_commands_are_neither_sent_nor_replayed(autojump_clock, tm
     """Only the snapshot keeps them from being applied, even if their archive was deleted."""
     expected = unpack(f"{V0_1_0B}-skipped", tmp_path)
     directory = tmp_path / "node1"
-    prepare(directory, "node1")
+    prepare(directory, "node1", Reserve(directory))
     last_skipped = max(revision for *_, revision in keys_in(directory / KEPT / KEYS))
     shutil.rmtree(directory / KEPT)
     async with upgraded(tmp_path, expected["members"]) as cluster:
@@ -188,7 +189,7 @@ def test_a_migration_survives_a_crash_at_any_step(tmp_path, monkeypatch, name):
 
     with monkeypatch.context() as patch:
         before_each(patch, crash, "fsync", "rename")
-        prepare(directory, "node1")
+        prepare(directory, "node1", Reserve(directory))
     assert len(crashes) > 5
     for crashed in crashes:
         assert keys_after_start(crashed) == expected["keys"], crashed
@@ -210,7 +211,7 @@ def test_a_migration_survives_a_full_disk_at_any_step(tmp_path, monkeypatch, nam
         with monkeypatch.context() as patch:
             before_each(patch, use_space, "fsync", "rename")
             try:
-                prepare(directory, "node1")
+                prepare(directory, "node1", Reserve(directory))
                 break
             except (DiskFull, StorageFailed):
                 pass
