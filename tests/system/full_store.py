@@ -9,6 +9,8 @@ from tests.system.small_disk import KIND, LEAST_MB, LIMITS, mounted
 
 DISK_MB = LEAST_MB.get(KIND, 24)
 """The reserve depends on the size of the file system, so these disks have no ballast."""
+LASTING_S = 8 if KIND == "xfs" else 2
+"""XFS preallocates space behind growing files, and returns it some seconds later."""
 
 
 def use_small_disks(cluster):
@@ -18,7 +20,7 @@ def use_small_disks(cluster):
 
 
 def put_until_refused(node):
-    """Put keys under junk/, and return the error that has lasted for two seconds."""
+    """Put keys under junk/, and return the error that has lasted for LASTING_S."""
     refused_since = None
     with node.client() as client:
         for number in range(DISK_MB * 50):
@@ -26,7 +28,7 @@ def put_until_refused(node):
                 client.put(f"junk/{number}", "v" * 20_000)
             except CallError as error:
                 refused_since = refused_since or time.monotonic()
-                if time.monotonic() - refused_since > 2:
+                if time.monotonic() - refused_since > LASTING_S:
                     return error
                 time.sleep(0.2)
             else:
