@@ -1,11 +1,11 @@
-# `make demo` and `make test` need python3 (3.11 or later), git and make; all else goes into .venv,
+# `make demo` and `make test` need python3 (3.11 to 3.14), git and make; all else goes into .venv,
 # from the hash-pinned locks in packaging/.
 
 # Debian's own first: the package runs on it, and it is built with optimizations that others leave
-# out, which makes it half as fast again.
+# out, which makes it half as fast again. pynng has no wheel for Python 3.15.
 ifndef PYTHON
 PYTHON := $(shell for p in /usr/bin/python3 python3.11 python3.12 python3.13 python3.14 python3; do \
-	if $$p -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; \
+	if $$p -c 'import sys; sys.exit(sys.version_info.minor not in range(11, 15))' 2>/dev/null; \
 	then echo $$p; break; fi; done)
 endif
 VENV := .venv
@@ -303,7 +303,7 @@ clean:
 
 # The environment: what a node needs, then raftd itself, then what developers need.
 $(VENV)/run.stamp: $(LOCK)-build.txt $(LOCK).txt packaging/bootstrap.py
-	@test -n '$(PYTHON)' || { echo 'No Python 3.11 or later here: apt install python3' >&2; exit 1; }
+	@test -n '$(PYTHON)' || { echo 'No Python 3.11 to 3.14 here: apt install python3' >&2; exit 1; }
 	$(PYTHON) packaging/bootstrap.py $(VENV)
 	@touch $@
 

@@ -8,7 +8,7 @@ and /run, so they never wait for a disk.
 from __future__ import annotations
 
 import os
-import select
+from contextlib import suppress
 from pathlib import Path
 
 from raftd.workloads.jobs import Run
@@ -48,16 +48,14 @@ def is_invoked(service: str, invocation: str) -> bool:
         return False
 
 
-def _is_process_alive(pid: str) -> bool | None:
+def _is_process_alive(pid: str) -> bool:
+    """A zombie has exited, but it counts as alive where /proc hides other users' processes."""
     try:
-        descriptor = os.pidfd_open(int(pid))
+        with suppress(PermissionError):  # The process belongs to another user.
+            os.kill(int(pid), 0)
     except (ProcessLookupError, ValueError, OverflowError):
         return False
-    except OSError:
-        return None
     try:
-        poller = select.poll()
-        poller.register(descriptor, select.POLLIN)
-        return not poller.poll(0)  # A pidfd is readable if its process is a zombie.
-    finally:
-        os.close(descriptor)
+        return b"\nState:\tZ" not in Path(f"/proc/{pid}/status").read_bytes()
+    except OSError:
+        return True

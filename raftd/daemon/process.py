@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ctypes
 import gc
+import glob  # noqa: F401 - from Python 3.15 on, pathlib would load it late, perhaps after an upgrade
 import logging
 import os
 import pwd

@@ -3,13 +3,12 @@ size of the store."""
 
 from __future__ import annotations
 
-import os.path
 import sqlite3
 from collections import Counter
 from itertools import takewhile
 
 from raftd.state_machine.kv.history import EVENT_BYTES
-from raftd.state_machine.kv.intervals import HIDDEN
+from raftd.state_machine.kv.intervals import HIDDEN, shared_prefix
 
 _EVENTS = 5000
 _PREFIX_BYTES = 80
@@ -43,7 +42,7 @@ def growing_prefix(connection: sqlite3.Connection) -> str:
         if longer == prefix or size < _MOST * total:
             return _printable(prefix)
         newest = [(key, size) for key, size in newest if key.startswith(longer)]
-        prefix = os.path.commonprefix([newest[0][0], newest[-1][0]])  # noqa: RUF071 - keys
+        prefix = shared_prefix(newest[0][0], newest[-1][0])
 
 
 def _printable(prefix: bytes) -> str:

@@ -15,7 +15,6 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Sequence
-from os.path import commonprefix
 
 NO_END = b"\0"
 HIDDEN = b"raftd/"
@@ -53,4 +52,12 @@ def common_prefix(key: bytes, end: bytes) -> bytes:
     last = len(end) - 1
     if len(key) > last and key.startswith(end[:last]) and key[last] + 1 == end[last]:
         return key[: last + 1]
-    return commonprefix((key[:_LONGEST_PREFIX], end[:_LONGEST_PREFIX])) or b""  # noqa: RUF071
+    return shared_prefix(key[:_LONGEST_PREFIX], end)
+
+
+def shared_prefix(first: bytes, second: bytes) -> bytes:
+    """Return the longest prefix of both keys."""
+    for position, (one, other) in enumerate(zip(first, second, strict=False)):
+        if one != other:
+            return first[:position]
+    return first[: len(second)]

@@ -95,6 +95,13 @@ def test_watchers_are_found_for_each_key_of_their_interval():
     assert intervals.common_prefix(b"pods/", b"pods0") == b"pods/"
 
 
+def test_the_shared_prefix_is_the_longest_prefix_of_both_keys():
+    for first, second in product({*KEYS, *BOUNDS}, repeat=2):
+        prefixes = (first[:length] for length in range(len(first) + 1))
+        longest = max(filter(second.startswith, prefixes), key=len)
+        assert intervals.shared_prefix(first, second) == longest
+
+
 def test_many_keys_are_read_whole_and_deleted_all_or_none(store):
     run(store, *(Put(b"%05d" % n, bytes(200)) for n in range(MAX_CHANGES + 1)))
     assert do(store, Remove(*ALL)) == Code.TOO_MANY_KEYS
