@@ -60,6 +60,8 @@ class Health:
         state since (raftd.node.integrity). As the leader, it could pass a wrong value on."""
         self.disputed_by: list[str] = []
         """The members whose tables differ from the unconfirmed state, if no majority decides."""
+        self.copied_to: set[str] = set()
+        """The members that were sent the unconfirmed state, and therefore cannot confirm it."""
         self.data_lost = False
         """Whether data files were deleted. The node still serves, but may be unable to send older
         entries to a follower."""
@@ -194,6 +196,7 @@ class Health:
     def end_doubt(self) -> None:
         self.is_unconfirmed = False
         self.disputed_by = []
+        self.copied_to.clear()
         self.update()
 
     def diverged(self, error: Diverged) -> None:

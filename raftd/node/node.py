@@ -385,7 +385,9 @@ class Node:
 
     async def reseed(self) -> Reseeded:
         """Save this node's state, and replace it with a copy of the leader's."""
-        return await self.reseeding.reseed()
+        reseeded = await self.reseeding.reseed()
+        self.integrity.retry_repair()
+        return reseeded
 
     async def hand_over(self, timeout: float) -> None:
         """Transfer leadership before a shutdown, if this node is the leader."""

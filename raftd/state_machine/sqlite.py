@@ -293,6 +293,7 @@ class SqliteState:
                     source.execute("VACUUM INTO ?", (str(path),))
                 except sqlite3.Error:
                     path.unlink(missing_ok=True)
+                    Path(f"{path}-journal").unlink(missing_ok=True)
                     raise
                 finally:
                     source.set_progress_handler(None, 0)

@@ -241,7 +241,7 @@ class Snapshots:
             self._files.unlink(self._directory / name)
         if names:
             self._files.fsync_dir(self._directory)
-        return [f"removed snapshots/{name}, which a crash left behind" for name in names]
+        return [f"removed the leftover file snapshots/{name}" for name in names]
 
 
 def names_in(files: Files, directory: Path) -> list[tuple[int, int]]:

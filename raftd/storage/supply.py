@@ -92,6 +92,8 @@ class SegmentSupply:
                 form.make(self._files, path, size, header)
         except DiskFull:
             self.is_short = True
+            if size <= small and header is not None and header.restart:
+                small = MIN_SEGMENT  # It replaces all other segments, which frees their space.
             if not least <= small < size:
                 raise
             return self._make(path, small, header and replace(header, size=small), least)

@@ -146,7 +146,7 @@ class Checks:
     def _compare_tables(self, index: int, reports: dict[str, NodeReport]) -> None:
         hashes = hashes_at(index, reports)
         # A member with corrupt files must not help to outvote a member whose disk is sound.
-        sound = {name: found for name, found in hashes.items() if not reports[name].data_corrupt}
+        sound = {name: found for name, found in hashes.items() if not reports[name].is_suspect}
         value = self._agreed(index, sound)
         if value is None:
             return

@@ -107,6 +107,11 @@ class Leadership:
         report = reports.get(target or "")
         if report is not None and report.drained:
             raise Refused(f"{target} is drained; run `raftctl undrain {target}` first")
+        if report is not None and report.priority == 0 and (report.is_suspect or report.data_lost):
+            raise Refused(
+                f"{target} has had corrupt or deleted files, so it becomes the leader only as a"
+                " last resort; run `raftctl doctor`"
+            )
         if report is not None and report.priority == 0 and not report.failures:
             raise Refused(
                 f"{target} has priority 0, so it becomes the leader only as a last resort; raise"

@@ -108,6 +108,8 @@ class NodeReport(msgspec.Struct, frozen=True):
     """The two halves of this node's latest configuration."""
     data_corrupt: bool = False
     """Whether the node knows of corruption in its log or snapshot (raftd.node.integrity)."""
+    is_unconfirmed: bool = False
+    """Whether the node has had corrupt files, and no comparison has confirmed its state since."""
     is_disk_full: bool = False
     """Whether the disk had almost no space or inodes when it was last measured, as it is for
     `vitals`. No write need have failed yet. 0.7.0 lacks this field."""
@@ -116,6 +118,11 @@ class NodeReport(msgspec.Struct, frozen=True):
     def saved_commit_index(self) -> int:
         """The last saved entry that this node knows to be committed. Every leader has it too."""
         return min(self.last_index, self.commit_index)
+
+    @property
+    def is_suspect(self) -> bool:
+        """Whether a faulty disk may have changed a value in the node's state."""
+        return self.data_corrupt or self.is_unconfirmed
 
     @property
     def rank(self) -> int:

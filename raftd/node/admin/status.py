@@ -153,6 +153,7 @@ class Status:
             grace_ms=int(self._voter.grace_left * 1000),
             data_lost=self._health.data_lost,
             data_corrupt=bool(self._health.damage),
+            is_unconfirmed=self._health.is_unconfirmed,
             restore_wait_ms=self._leases.restore_wait_ms(),
             handovers=True,
             due_index=self._lag.commits.due_index(now),

@@ -255,14 +255,18 @@ class Snapshots:
 
     # ---- sent to a follower
 
-    async def fill(self, request: InstallSnapshotRequest) -> InstallSnapshotRequest | None:
-        """Return the request with its chunk of data, or None if the snapshot is corrupt, may have
-        wrong values, or no longer exists."""
+    async def fill(
+        self, peer: str, request: InstallSnapshotRequest
+    ) -> InstallSnapshotRequest | None:
+        """Return the request for `peer` with its chunk of data, or None if the snapshot is corrupt,
+        may have wrong values, or no longer exists."""
         if self._disk.snapshot.last_included_index != request.last_included_index:
             return None
         health = self._core.health
         if self._disk.snapshot_file in health.damage or not health.may_copy_state:
             return None
+        if health.is_unconfirmed:  # The quorum that a comparison needs may depend on this peer.
+            health.copied_to.add(peer)
         size = min(self._state.settings.snapshot_chunk_bytes, request.size - request.offset)
         try:
             data = await self._in_thread(self._disk.read_snapshot, request.offset, size)

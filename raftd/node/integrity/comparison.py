@@ -45,7 +45,7 @@ class Comparison:
         """Return whether a majority of the voters confirms the tables, with at least one other
         member. Any other result is recorded in `Health`, unless no comparison is ever possible."""
         has_checks = context_of(self._core.machine).level >= features.CHECKS
-        if not (has_checks and self._state.peers):
+        if not (has_checks and self._witnesses):
             self._health.end_doubt()
             return False
         if not await self._mark():
@@ -55,6 +55,11 @@ class Comparison:
         await self._upkeep.wait_for_hash()
         patience_s = HASH_TIMEOUT_S + SLOWER_FACTOR * (trio.current_time() - began)
         return self._judge(*await self._collect(trio.current_time() + patience_s))
+
+    @property
+    def _witnesses(self) -> list[str]:
+        """The members whose tables are not a copy of the unconfirmed state."""
+        return [name for name in self._state.peers if name not in self._health.copied_to]
 
     @property
     def _tables(self) -> Tables:
@@ -85,7 +90,7 @@ class Comparison:
         Wait until a majority agrees, until no responding member is still working on its hash, or
         until `deadline`. Another member's repair can cause a newer mark in the meantime."""
         while True:
-            reports = await poll(self._peers, self._state.peers, _CALL_TIMEOUT_S)
+            reports = await poll(self._peers, self._witnesses, _CALL_TIMEOUT_S)
             own = self._tables
             hashes = hashes_at(own.index, reports)
             waiting = [name for name in reports.keys() - hashes.keys() if not reports[name].problem]

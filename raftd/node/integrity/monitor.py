@@ -19,6 +19,7 @@ from raftd.findings import Fact
 from raftd.journal import events
 from raftd.node.core import Core
 from raftd.node.events.recorder import Recorder
+from raftd.node.health import Health
 from raftd.node.integrity.repair import NotRepaired, Repair
 from raftd.storage.damage import Damage
 from raftd.storage.verification import Verification
@@ -78,7 +79,7 @@ class Integrity:
 
     def facts(self) -> Iterator[Fact]:
         if self._health.disputed_by and self._health.wrong_state is None:
-            yield Fact("state-diverged", _dispute(self._health.disputed_by), "raftctl status")
+            yield Fact("state-diverged", _dispute(self._health), "raftctl status")
         if not self._damage:
             return
         faults = _summary(list(self._damage.values()))
@@ -192,6 +193,11 @@ class Integrity:
 
     # ---- repairs
 
+    def retry_repair(self) -> None:
+        """Forget why the last attempt has failed, and try again now."""
+        self._health.set_unrepaired(None)
+        self._repair_wanted.set()
+
     @property
     def _has_work(self) -> bool:
         return bool(self._damage) or self._health.is_unconfirmed
@@ -222,7 +228,8 @@ class Integrity:
         try:
             await self._repair.replace(damage)
         finally:
-            self._note_kept_files()
+            if damage:  # A client may still be waiting for the result of the previous attempt.
+                self._note_kept_files()
         self._repair.aside = None
         if not damage:
             return
@@ -254,13 +261,17 @@ class Integrity:
         self._health.set_unrepaired(reason)
 
 
-def _dispute(names: list[str]) -> str:
+def _dispute(health: Health) -> str:
+    copies = ""
+    if health.copied_to:
+        names = " and ".join(sorted(health.copied_to))
+        copies = f" It has sent a copy of its own to {names}, which therefore cannot decide."
     return (
         f"the node has found corrupt files, and its keys or values differ from those of"
-        f" {' and '.join(names)}. No majority has decided which are right, so the node keeps its"
-        " log, takes and sends no snapshot, and avoids leadership. Start any stopped voters, which"
-        ' decide. Otherwise, follow "A node has diverged" in troubleshooting/runbooks.md in the'
-        " manual"
+        f" {' and '.join(health.disputed_by)}.{copies} No majority has decided which are right, so"
+        " the node keeps its log, takes and sends no snapshot, and avoids leadership. Its clients"
+        " may read a wrong value. Start any stopped voters, which decide. Otherwise, follow"
+        ' "A node has diverged" in troubleshooting/runbooks.md in the manual'
     )
 
 

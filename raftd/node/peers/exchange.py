@@ -76,7 +76,7 @@ class Exchange:
         call.when_done(partial(self._answered, peer, message.request_id))
 
     async def _install_snapshot(self, peer: str, request: InstallSnapshotRequest) -> AnyMessage:
-        filled = await self._snapshots.fill(request)
+        filled = await self._snapshots.fill(peer, request)
         if filled is None:
             raise Unreachable("this snapshot no longer exists", sent=False)
         return await self._peers.call(peer, filled, TIMEOUT_FACTOR * self._timeout, bulk=True)

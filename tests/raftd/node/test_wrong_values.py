@@ -56,7 +56,7 @@ async def first_chunk(host):
         checksum=snapshot.checksum,
         offset=0,
     )
-    return await host.node.snapshots.fill(request)
+    return await host.node.snapshots.fill("a follower", request)
 
 
 async def causes(host, code):
@@ -90,6 +90,7 @@ async def test_an_outvoted_node_keeps_its_log_until_it_is_reseeded(
         saved = Path((await host.node.reseed()).saved_in)
         assert backup.verify(saved).is_marked_stale
         assert contains(saved, WRONG)
+        assert "diverged" not in str(host.node.core.health.unrepaired)
         await until(lambda: repairs(host))
         assert await host.get("balance") == RIGHT
 
@@ -212,3 +213,48 @@ async def test_a_reseed_that_cannot_save_the_state_changes_nothing(
             await host.node.reseed()
         assert await host.get("balance") == WRONG
         assert not list((host.directory / "snapshots").iterdir())
+
+
+async def test_a_copy_of_an_unconfirmed_state_does_not_outvote_the_right_node(
+    autojump_clock, tmp_path
+):
+    async with small(tmp_path) as cluster:
+        bad, good, lagging = await prepared(cluster)
+        await cluster.crash(lagging.name)
+        await bad.put("late", "a late entry")
+        await caught_up(cluster, bad, good.name)
+        await cluster.crash(good.name)
+        change_value(bad)
+        corrupt_value(bad, "a late entry")
+        assert (await verify(bad)).repaired
+        await cluster.start(lagging.name)
+        await until(lambda: lagging.role is Role.LEADER)
+        await trio.sleep(10)  # The two nodes compare their tables.
+        await cluster.start(good.name)
+        await until(lambda: bad.node.core.health.disputed_by)
+        await trio.sleep(2 * bad.node.core.settings.check_interval)
+        assert list(await causes(good, "state-diverged")) == [bad.name]
+        assert await good.get("balance") == RIGHT
+        with pytest.raises(Refused, match="corrupt"):
+            await good.node.transfer_leadership(bad.name, timeout=5)
+
+        await good.node.transfer_leadership(good.name, timeout=5)
+        await until(lambda: bad.node.core.state.leader == good.name)
+        await bad.node.reseed()
+        await until(lambda: lagging.node.core.health.wrong_state)
+        await lagging.node.reseed()
+        assert [await host.get("balance") for host in (bad, good, lagging)] == [RIGHT] * 3
+
+
+@pytest.mark.long
+async def test_a_verification_during_a_repair_names_the_kept_files(autojump_clock, tmp_path):
+    async with small(tmp_path) as cluster:
+        bad, *others = await prepared(cluster)
+        for host in others:
+            await cluster.crash(host.name)
+        corrupt_value(bad, "another entry")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(verify, bad)
+            await trio.sleep(1)
+            result = await verify(bad)
+        assert Path(result.kept_in) == kept_files(bad)[0].parent

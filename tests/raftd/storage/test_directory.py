@@ -198,7 +198,7 @@ def test_temporary_files_are_removed() -> None:
     disk = open_disk(files)
     for name in planted:
         assert files.size(DATA / name) is None
-    assert "removed snapshots/7.tmp, which a crash left behind" in disk.notes
+    assert "removed the leftover file snapshots/7.tmp" in disk.notes
 
 
 def test_peers_are_remembered() -> None:

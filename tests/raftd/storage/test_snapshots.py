@@ -150,6 +150,19 @@ def test_a_start_refuses_a_corrupt_snapshot_even_if_there_is_an_older_one() -> N
     assert len(whole.listdir(SNAPSHOTS)) == 2
 
 
+def test_a_leaders_snapshot_replaces_the_log_without_room_for_a_small_segment() -> None:
+    files = SimulatedFiles()
+    segment_bytes = 1 << 20
+    disk = open_disk(files, segment_bytes=segment_bytes)
+    disk.save(HardState(1), entries(1, 20))
+    path = put(files, disk, b"new")
+    files.capacity = files.used() + 8192
+    disk.install_snapshot(path, metadata(40, 1))
+    disk.save(None, entries(41, 400))
+    reopened = open_disk(files.killed(), segment_bytes=segment_bytes)
+    assert (reopened.first_index, reopened.last_index) == (41, 400)
+
+
 def test_a_full_disk_keeps_the_old_snapshot() -> None:
     """This is true at every step. With space, the same call works (pitfalls 66, 67)."""
     files, disk = node()

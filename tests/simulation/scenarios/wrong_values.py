@@ -5,6 +5,7 @@ Any members may lag or be stopped meanwhile. The properties are:
 last copy   Neither a repair nor a reseed removes the last right copy of the value.
 no spread   A sound node gets a wrong value, or is told to reseed, only if a repair has reported
             that it could not compare the state.
+no verdict  Even then, copies of one wrong state do not outvote a node that has the right value.
 saved       A reseed saves the state that it replaces.
 
 With only one faulty node, the cluster must also return to one state with intact files.
@@ -145,13 +146,23 @@ class Scenario:
         if self._had_right_copy and not any(map(has_right_copy, self._hosts)):
             raise Violation("last copy", "no state and no file has the right value any more")
         # With several faulty nodes, a dispute can lead the administrator to a wrong guess.
-        if self._world.faults["repair without a comparison"] or len(self._faulty) > 1:
+        if len(self._faulty) > 1:
+            return
+        if self._world.faults["repair without a comparison"]:
+            self._check_verdicts()
             return
         for process in self._world.up:
             value = value_of(process.host)
             is_wrong = value != RIGHT or process.node.core.health.wrong_state
             if is_wrong and process.host not in self._faulty:
                 raise Violation("no spread", f"{process.name} has {value!r}")
+
+    def _check_verdicts(self):
+        if self._world.faults["reseeding"]:
+            return  # The administrator may have copied the wrong state.
+        for process in self._world.up:
+            if value_of(process.host) == RIGHT and process.node.core.health.wrong_state:
+                raise Violation("no verdict", f"{process.name} is right, but outvoted")
 
     async def _verify(self, host):
         process = host.process
