@@ -12,6 +12,9 @@ import pytest
 
 from raftd.daemon import reserve
 from raftd.exit_status import ExitStatus
+from raftd.state_machine.kv.commands import Put
+from raftd.state_machine.sqlite import SqliteState
+from tests.raftd.state_machine.kv.store import run
 from tests.support.daemons.client import CallError, NoAnswer
 from tests.support.daemons.cluster import Cluster, free_port
 from tests.support.daemons.load import Load, assert_linearizable, read_back
@@ -208,6 +211,15 @@ def _start_without_space(node: Node) -> None:
 def _has_disk_finding(node: Node) -> bool:
     codes = {each["code"] for each in node.wait_until_up()["findings"]}
     return not codes.isdisjoint({"disk-low", "disk-full"})
+
+
+def test_a_snapshot_that_fails_for_lack_of_space_leaves_no_file(tmp_path):
+    (disk := tmp_path / "disk").mkdir()
+    with mounted("tmpfs", disk, 1), contextlib.closing(SqliteState(tmp_path)) as store:
+        run(store, *(Put(b"%d" % number, bytes(100_000)) for number in range(40)))
+        with pytest.raises(OSError, match="disk full"):
+            store.snapshot(disk / "1.tmp")
+        assert not list(disk.iterdir())
 
 
 def test_a_follower_that_starts_on_a_full_disk_reports_it_and_recovers() -> None:
