@@ -60,6 +60,7 @@ def keys_in(file):
 
 
 def content(directory):
-    """All files but the lock, which has a process id, and SQLite's shared memory."""
+    """All files that contain data, unlike the lock, the reserve and SQLite's shared memory."""
     files = filter(lambda path: path.is_file(), directory.rglob("*"))
-    return {file: file.read_bytes() for file in files if file.name not in {"lock", "kv.db-shm"}}
+    without_data = {"lock", "reserve", "kv.db-shm"}
+    return {file: file.read_bytes() for file in files if file.name not in without_data}
