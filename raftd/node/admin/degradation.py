@@ -140,7 +140,7 @@ class Degradation:
 
     async def _hung_voters(self) -> set[str]:
         """Return the voters that report a disk that is no better than this node's. Silence proves
-        nothing: this node cannot accept a restarted member until it has saved its identity."""
+        nothing, because a voter that this node cannot reach may still elect another leader."""
         reports = await poll(self._peers, self._voters, self._timeout / 4)
         return {
             name

@@ -116,10 +116,10 @@ async def test_a_snapshot_without_a_valid_state_is_requested_again(
             data = (tmp_path / "other").read_bytes()
         sent = 0
 
-        async def fill(request: InstallSnapshotRequest) -> InstallSnapshotRequest | None:
+        async def fill(peer: str, request: InstallSnapshotRequest) -> InstallSnapshotRequest | None:
             nonlocal sent
             if sent > 2:
-                return await good(request)
+                return await good(peer, request)
             sent += 1
             await trio.sleep(0.01)
             return msgspec.structs.replace(

@@ -64,7 +64,7 @@ def hung_leader_stays(patches):
     patches.set(Degradation, "_resign_if_hung", stay)
 
 
-@mutation("a silent voter counts as hung", story=stories.follower_restarts_beside_a_hung_leader)
+@mutation("a silent voter counts as hung", story=stories.hung_leader_cannot_reach_a_voter)
 def hung_leader_needs_all_reports(patches):
     async def hung_voters(self):
         reports = await degradation.poll(self._peers, self._voters, 0.5)

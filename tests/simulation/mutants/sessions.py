@@ -347,4 +347,4 @@ def renewal_waits_for_a_disk(patches):
     story=holders.voter_restarts_while_the_holders_disk_hangs,
 )
 def response_waits_for_a_disk(patches):
-    patches.edit(Peers, "_check_answer", "isinstance(envelope.message, SessionsResponse)", "False")
+    patches.edit(Peers, "_check_answer", "ReportResponse | SessionsResponse", "ReportResponse")

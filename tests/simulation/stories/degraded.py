@@ -122,6 +122,18 @@ async def follower_restarts_beside_a_hung_leader(stage):
 
 
 @story
+async def hung_leader_cannot_reach_a_voter(stage):
+    """The leader's heartbeats keep the third node from voting for the unreachable one."""
+    leader, other, third = await settled_nodes(stage)
+    _degrade(stage, leader, "hung disk")
+    stage.cut_link(leader, other)
+    await _put(third, timeout=0.5)
+    await _within(stage, 4, lambda: other.leads or third.leads, "no healthy node leads")
+    degradations.repair(stage.world)
+    stage.heal()
+
+
+@story
 async def call_waits_for_a_hung_disk(stage):
     """The response is the first from a new incarnation, which the caller has to save."""
     leader, other, _ = await settled_nodes(stage)
