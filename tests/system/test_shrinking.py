@@ -57,12 +57,13 @@ def test_each_member_shrinks_without_a_restart():
         assert not re.search("diverged|deleted", cluster.logs())
 
 
-def test_a_single_node_shrinks():
+def test_a_single_node_shrinks(tmp_path):
     with Cluster(1, limits=LIMITS).start() as cluster:
         node = cluster.wait_for_leader()
         items = delete_much(node)
         assert used(node) > 10 << 20
-        for line in RUNBOOK.split("```sh\n")[1].split("```")[0].splitlines():
+        script = RUNBOOK.split("```sh\n")[1].split("```")[0]
+        for line in script.replace("/var/backups", str(tmp_path)).splitlines():
             match line.split():
                 case ["raftctl", *words]:
                     raftctl(node, *words)
