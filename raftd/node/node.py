@@ -27,14 +27,7 @@ from raftd.node.admin.leadership import Leadership
 from raftd.node.admin.log_view import LogFollower, LogView
 from raftd.node.admin.members import Members
 from raftd.node.admin.old_cluster import OldCluster
-from raftd.node.admin.reports import (
-    ChangeReport,
-    ClusterStatus,
-    LogEntry,
-    LogInfo,
-    NodeReport,
-    SnapshotInfo,
-)
+from raftd.node.admin.reports import NodeReport
 from raftd.node.admin.reseeding import Reseeded, Reseeding
 from raftd.node.admin.status import Status
 from raftd.node.admin.trimming import Trimming
@@ -78,6 +71,7 @@ from raftd.raft.changes import Change
 from raftd.raft.log import EntryType
 from raftd.raft.raft import Raft
 from raftd.raft.state import LEADER, Role
+from raftd.reports import ChangeReport, ClusterStatus, LogEntry, LogInfo, SnapshotInfo
 from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Scheduler
 from raftd.state_machine.state_hash import context_of

@@ -25,6 +25,7 @@ import msgspec
 from raftd.raft.configuration import Configuration
 from raftd.raft.log import Entry, EntryType
 from raftd.raft.persistent import HardState, SnapshotMetadata
+from raftd.reports import SegmentInfo
 from raftd.storage import losses
 from raftd.storage.change import Change, DiskHealth
 from raftd.storage.cluster_id import CLUSTER_ID_BYTES
@@ -58,7 +59,6 @@ from raftd.storage.set_aside import SetAside
 from raftd.storage.snapshots import SnapshotReader
 from raftd.storage.supply import SegmentSupply
 from raftd.storage.verification import Verification
-from raftd.storage.wal import SegmentInfo
 
 __all__ = [
     "DirectoryDamaged",

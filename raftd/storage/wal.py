@@ -18,9 +18,8 @@ from itertools import accumulate
 from pathlib import Path
 from typing import NoReturn
 
-import msgspec
-
 from raftd.raft.log import Entry
+from raftd.reports import SegmentInfo
 from raftd.storage import losses
 from raftd.storage import segment as form
 from raftd.storage.errors import DiskFull, NotInLog, is_full
@@ -31,18 +30,6 @@ from raftd.storage.recovery import Recovery
 from raftd.storage.segment import FRAME_HEADER, SECTOR, Header, Segment
 from raftd.storage.supply import SegmentSupply
 from raftd.wire import record
-
-
-class SegmentInfo(msgspec.Struct, frozen=True):
-    """One file of the log. Indexes and terms are None if it has no live entries."""
-
-    file: str
-    first_index: int | None
-    last_index: int | None
-    first_term: int | None
-    last_term: int | None
-    used_bytes: int
-    size_bytes: int
 
 
 class Wal:

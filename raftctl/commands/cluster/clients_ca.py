@@ -13,7 +13,6 @@ from raftd.client.protocol import NODE
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
-from raftd.ha.cluster import survey
 from raftd.ha.cluster.keys import below
 from raftd.workloads.keys import ETCD_EXPORTED, ETCD_PORTS
 
@@ -51,7 +50,7 @@ def ca(session: CommandSession) -> None:
     try:
         bundle = "".join(authority["certificate"] for authority in authorities)
         if not sys.stdout.isatty() and bundle not in below(session, ETCD_EXPORTED).values():
-            survey.do(session, calls.put(ETCD_EXPORTED, bundle, None))
+            session.do(calls.put(ETCD_EXPORTED, bundle, None))
     except Failure as failure:
         if failure.code != ExitCode.NOT_PERMITTED:
             print(clean(f"raftctl: warning: cannot record the export: {failure}"), file=sys.stderr)

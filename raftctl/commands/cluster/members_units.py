@@ -104,7 +104,7 @@ def dequeue(session: Session, node: str) -> None:
             places = [Delete(place_of(unit, lease)) for lease in leases]
             if places and not holder.status.is_held:
                 is_ahead = Compare(place_of(unit, holder.lease), ">", created=0)
-                survey.do(session, calls.txn(Txn([is_ahead], places)))
+                session.do(calls.txn(Txn([is_ahead], places)))
 
 
 def cleanup(node: str, units: Holders) -> str:
@@ -154,7 +154,7 @@ def _ask(session: Session, node: str, answering: set[str]) -> list[str]:
     for unit, name in targets.items():
         warnings.warn_about_preflight(unit, name)
         warnings.warn_about_lost_units(unit, node, name)
-        survey.do(session, calls.txn(Txn([], [Put(f"{MOVES}{unit}", name)])))
+        session.do(calls.txn(Txn([], [Put(f"{MOVES}{unit}", name)])))
     return list(targets)
 
 

@@ -193,7 +193,7 @@ def _drain_node(
 
 
 def _put_key(session: CommandSession, who: str, value: str) -> None:
-    survey.do(session, calls.put(f"{DRAINED}{who}", value, None))
+    session.do(calls.put(f"{DRAINED}{who}", value, None))
 
 
 def _move_units(

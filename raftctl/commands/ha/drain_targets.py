@@ -109,7 +109,7 @@ def moves_requested(session: Session, route: Route) -> Iterator[None]:
         for unit, target in route.targets.items():
             key = f"{MOVES}{unit}"
             request = Txn([Compare(key, absent=True)], [Put(key, target)])
-            if survey.do(session, calls.txn(request)).succeeded:
+            if session.do(calls.txn(request)).succeeded:
                 requested[unit] = target
     except Failure:
         session.close()  # A node can be drained without a quorum, so the drain continues.

@@ -147,4 +147,4 @@ class Eviction:
         move = services.Move("", self._node, reason, int(time.time() * 1000), self._target or "")
         record = Put(f"{SERVICES}{unit}", services.encode(move))
         still_holds = Compare(place_of(unit, lease), ">", created=0)
-        survey.do(self._session, calls.txn(Txn([still_holds], [record])))
+        self._session.do(calls.txn(Txn([still_holds], [record])))

@@ -94,13 +94,13 @@ def resume(session: CommandSession, unit: str, force: bool) -> None:
         _print(session, name, _holder(session, name), f"{name} is not held", held=False)
         return
     if found is None:
-        lease = survey.do(session, calls.grant(_FORCED_TTL_S)).id
-        survey.do(session, calls.put(f"{RESUMES}{name}", node, lease))
+        lease = session.do(calls.grant(_FORCED_TTL_S)).id
+        session.do(calls.put(f"{RESUMES}{name}", node, lease))
     message = f"{name} is no longer held"
     while found is not None and not _begin_resuming(session, name, found):
         found = _read(session, name)
     if found is not None and force:
-        survey.do(session, calls.revoke(found.lease))
+        session.do(calls.revoke(found.lease))
         _clear_held_status(session, name)
         if Contact(session).why_unconfirmed(node):  # Otherwise, its agent confirms the stop.
             records.change(session, name, partial(_released_by, node))
@@ -126,7 +126,7 @@ def _clear_held_status(session: CommandSession, name: str) -> None:
     for each in survey.locks(session).get(name, ()):
         if each.status in {Status.HELD, Status.HELD_STOPPED}:
             put = Put(key := place_of(name, each.lease), Status.WAITS, lease=each.lease)
-            survey.do(session, calls.txn(Txn([Compare(key, value=each.state)], [put])))
+            session.do(calls.txn(Txn([Compare(key, value=each.state)], [put])))
 
 
 def _holder(session: CommandSession, name: str) -> str:
@@ -150,7 +150,7 @@ def _ask(session: CommandSession, name: str) -> Hold:
     if holder.is_vetoed and records.read(session, name).is_contested_for(node):
         # Maintenance mode would open the guard on a host that must not start the set.
         refuse(f"{name} cannot be held on {node}, where it {holder.state}")
-    asked = Hold(node, ASKED, survey.do(session, calls.grant(_TTL_S)).id, int(time.time() * 1000))
+    asked = Hold(node, ASKED, session.do(calls.grant(_TTL_S)).id, int(time.time() * 1000))
     if _replace(session, name, None, asked):
         return asked
     return _read(session, name) or asked  # another administrator was faster
@@ -180,7 +180,7 @@ def _replace(session: CommandSession, name: str, old: Hold | None, new: Hold | N
     key = f"{HOLDS}{name}"
     same = Compare(key, absent=True) if old is None else Compare(key, value=services.encode(old))
     change = Delete(key) if new is None else Put(key, services.encode(new), lease=new.lease)
-    return survey.do(session, calls.txn(Txn([same], [change]))).succeeded
+    return session.do(calls.txn(Txn([same], [change]))).succeeded
 
 
 def _wait(session: CommandSession, name: str, is_done: Callable[[Hold], bool]) -> Hold | None:

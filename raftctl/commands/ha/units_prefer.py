@@ -23,7 +23,7 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.base.formats import duration
 from raftd.ha.cluster import survey
 from raftd.ha.cluster.session import fetch_status
-from raftd.ha.cluster.survey import Survey, do
+from raftd.ha.cluster.survey import Survey
 from raftd.ha.systemd import services
 from raftd.workloads import preferences
 from raftd.workloads.keys import PREFERENCES
@@ -80,7 +80,7 @@ def prefer(
         _check(session, cluster, name, nodes)
     key = f"{PREFERENCES}{name}"
     change = Delete(key) if none else Put(key, preferences.encode(wanted))
-    do(session, calls.txn(Txn([], [change])))
+    session.do(calls.txn(Txn([], [change])))
 
     if session.json:
         has_changed = wanted != previous
@@ -117,7 +117,7 @@ def suspend_return(session: CommandSession, name: str, preference: Preference) -
     """Suspend failback, unless the preference was changed concurrently. Raises Failure."""
     key = f"{PREFERENCES}{name}"
     put = Put(key, preferences.encode(preference._replace(suspended=True)))
-    do(session, calls.txn(Txn([Compare(key, value=preferences.encode(preference))], [put])))
+    session.do(calls.txn(Txn([Compare(key, value=preferences.encode(preference))], [put])))
 
 
 def in_words(preference: Preference) -> str:

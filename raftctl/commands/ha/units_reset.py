@@ -59,7 +59,7 @@ def _forget_flaps(session: CommandSession, unit: str, member: str | None) -> set
     prefix = flaps_of(unit)
     found = {key: node for key, node in below(session, prefix).items() if member in {None, node}}
     for key in found:
-        survey.do(session, calls.txn(Txn([], [Delete(prefix + key)])))
+        session.do(calls.txn(Txn([], [Delete(prefix + key)])))
     return set(found.values())
 
 
@@ -71,4 +71,4 @@ def _reset(session: CommandSession, unit: str, host: Candidate) -> bool:
     """
     key = place_of(unit, host.lease)
     change = Txn([Compare(key, value=host.state)], [Put(key, Status.WAITS, lease=host.lease)])
-    return survey.do(session, calls.txn(change)).succeeded
+    return session.do(calls.txn(change)).succeeded

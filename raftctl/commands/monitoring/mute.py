@@ -84,7 +84,7 @@ def mute(
     new = Mute(code, _resolve(session, code, subject), now_ms + seconds * 1000 if seconds else 0)
     name, value = encode(new)
     if changed := _prune(session, now_ms).get(name) != value:
-        survey.do(session, calls.put(MUTES + name, value, None))
+        session.do(calls.put(MUTES + name, value, None))
     message = f"{code} is {'now' if changed else 'already'} muted for {subject or 'all subjects'}"
     if any(_dangers(new, status)):
         message += " except for its dangerous causes"
@@ -114,7 +114,7 @@ def unmute(session: CommandSession, code: str, subject: str | None) -> None:
             raise Failure(message, ExitCode.REFUSED)
         names = [name for name in names if name.removeprefix(f"{code}/{bare}") in {"", ".service"}]
     for name in names:
-        survey.do(session, calls.delete(MUTES + name, prefix=False))
+        session.do(calls.delete(MUTES + name, prefix=False))
     message = f"{code} is {'no longer' if names else 'not'} muted for {subject or 'any subject'}"
     _print(session, {"code": code, "subject": bare or None, "changed": bool(names)}, message)
 
@@ -147,7 +147,7 @@ def _prune(session: CommandSession, now_ms: int) -> dict[str, str]:
     for name, each in decode_all(records).items():
         if each.has_expired(now_ms):
             same = Compare(MUTES + name, value=records.pop(name))
-            survey.do(session, calls.txn(Txn([same], [Delete(MUTES + name)])))
+            session.do(calls.txn(Txn([same], [Delete(MUTES + name)])))
     return records
 
 

@@ -12,11 +12,11 @@ from raftd.api.base.limits import within
 from raftd.errors import CallFailed, Refused
 from raftd.node.admin.history import SavedState
 from raftd.node.admin.log_view import LogFollower
-from raftd.node.admin.reports import ClusterStatus, LogEntry, LogInfo, SnapshotInfo
 from raftd.node.admin.reseeding import Reseeded
 from raftd.node.events.event import Record
 from raftd.node.integrity.monitor import OnProgress, VerificationReport
 from raftd.node.node import Node
+from raftd.reports import ClusterStatus, LogEntry, LogInfo, SnapshotInfo
 
 log = logging.getLogger("raftd.node")
 

@@ -8,11 +8,11 @@ from raftd.api.base.access import Action, Caller, check
 from raftd.config import settings, short_address
 from raftd.errors import Invalid, NoSuchMember, Refused
 from raftd.node.admin.members import checked
-from raftd.node.admin.reports import ChangeReport
 from raftd.node.node import Node
 from raftd.raft.changes import AddMember, ReplaceMember
 from raftd.raft.key_changes import RenewKeys
 from raftd.raft.refusals import no_member
+from raftd.reports import ChangeReport
 
 
 class MemberKeys:

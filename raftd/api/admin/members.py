@@ -12,7 +12,6 @@ from raftd.api.base.limits import STATUS_TIMEOUT_MS
 from raftd.config import join, settings, shared, short_address
 from raftd.errors import Invalid, NoSuchMember, Refused
 from raftd.node.admin.members import checked
-from raftd.node.admin.reports import ChangeReport
 from raftd.node.node import Node
 from raftd.raft.changes import (
     AddMember,
@@ -24,6 +23,7 @@ from raftd.raft.changes import (
 )
 from raftd.raft.key_changes import KeyChange
 from raftd.raft.refusals import no_member
+from raftd.reports import ChangeReport
 from raftd.wire.address import Address, all_encrypted
 from raftd.wire.address import parse as parse_address
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from shlex import join, quote
 
 from raftd.findings import Finding, finding
-from raftd.node.admin.reports import ClusterStatus
+from raftd.reports import ClusterStatus
 from raftd.workloads import disks
 from raftd.workloads.condition import Service
 from raftd.workloads.disk_rules import DISKLESS

@@ -18,8 +18,8 @@ from raftd.api.kv.store import Store
 from raftd.api.leases.locks import Locks
 from raftd.errors import CallFailed, NoQuorum
 from raftd.findings import Facts, Finding, finding, ordered
-from raftd.node.admin.reports import ClusterStatus
 from raftd.node.node import Node
+from raftd.reports import ClusterStatus
 from raftd.workloads.keys import REBOOT
 
 

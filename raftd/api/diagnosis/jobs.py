@@ -8,8 +8,8 @@ from shlex import quote
 from raftd import job_host
 from raftd.api.diagnosis.reading import Workloads
 from raftd.findings import Finding, finding
-from raftd.node.admin.reports import ClusterStatus
 from raftd.quantities import duration
+from raftd.reports import ClusterStatus
 from raftd.workloads import jobs
 from raftd.workloads.jobs import SUCCESS, Run, Sighting
 from raftd.workloads.keys import JOBS

@@ -19,8 +19,8 @@ from raftd.api.diagnosis import (
 )
 from raftd.api.diagnosis.reading import Workloads
 from raftd.findings import CLUSTER, Finding, finding
-from raftd.node.admin.reports import ClusterStatus
 from raftd.quantities import duration
+from raftd.reports import ClusterStatus
 from raftd.workloads import reboots, set_records
 from raftd.workloads.keys import REBOOT
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from shlex import quote
 from typing import NamedTuple
 
-from raftd.node.admin.reports import ClusterStatus
+from raftd.reports import ClusterStatus
 from raftd.workloads import clocks
 from raftd.workloads.agents import Report
 from raftd.workloads.condition import Condition, Service, evaluate

@@ -21,9 +21,9 @@ from raftd.api.metrics.requests import PROTOCOLS, no_results
 from raftd.api.metrics.usage import Usage
 from raftd.errors import CallFailed
 from raftd.findings import CRITICAL, WARNING
-from raftd.node.admin.reports import ClusterStatus
 from raftd.node.node import Node
 from raftd.raft.state import Role
+from raftd.reports import ClusterStatus
 from raftd.state_machine.kv import commands, queries
 from raftd.workloads.condition import Condition
 from raftd.workloads.status import Status

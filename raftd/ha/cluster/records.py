@@ -10,7 +10,6 @@ from raftd.client.values import Compare, Item, Put, Txn
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster.session import Session
-from raftd.ha.cluster.survey import do
 from raftd.workloads import set_records
 from raftd.workloads.set_records import SetRecord
 
@@ -24,7 +23,7 @@ def cluster_id(session: Session) -> str:
 def read(session: Session, unit: str, *, stale: bool = False) -> SetRecord:
     def get(key: str) -> Item | None:
         try:
-            return do(session, calls.get(key, None, stale=stale))
+            return session.do(calls.get(key, None, stale=stale))
         except Failure as failure:
             if failure.code != ExitCode.NOT_FOUND:
                 raise
@@ -44,7 +43,7 @@ def change(session: Session, unit: str, edit: Callable[[SetRecord], SetRecord]) 
             return old
         unchanged = [Compare(key, modified=revision) for key, revision in old.revisions.items()]
         puts = [Put(key, value) for key, value in new.changes(old).items()]
-        if do(session, calls.txn(Txn(unchanged, puts))).succeeded:
+        if session.do(calls.txn(Txn(unchanged, puts))).succeeded:
             return old
     message = f"the record of {unit} keeps changing: check `raftctl units`, and try again"
     raise Failure(message, ExitCode.COMPARE_FAILED)

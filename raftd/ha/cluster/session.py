@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import Any, TypeVar
 
 from raftd.client.blocking import BlockingConnection
+from raftd.client.calls import Call
 from raftd.client.errors import CallError, NoAnswer
 from raftd.client.protocol import NODE, daemon_timeout_ms
 from raftd.ha.cluster import call_errors, discovery
+
+T = TypeVar("T")
 
 DEFAULT_TIMEOUT = 5.0
 _PEER_TIMEOUT_MS = 1000
@@ -36,6 +39,12 @@ class Session:
     def timeout_ms(self) -> int:
         """The timeout to pass to the daemon."""
         return daemon_timeout_ms(self.seconds)
+
+    def do(self, call: Call[T]) -> T:
+        """Make a typed call, and return its result."""
+        reply = self.call(call.method, call.within(self.seconds), changes=call.changes)
+        with call_errors.checked_reply():
+            return call.answer(reply)
 
     def call(
         self, method: str, parameters: Mapping[str, Any] | None = None, *, changes: bool = False

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from shlex import quote
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from raftd.client import calls
 from raftd.client.protocol import LEASES, NODE
@@ -32,9 +32,6 @@ from raftd.workloads.keys import (
 from raftd.workloads.preferences import Preference
 from raftd.workloads.services import Candidate, agent_of
 from raftd.workloads.status import Status
-
-if TYPE_CHECKING:
-    from raftd.client.calls import Call
 
 T = TypeVar("T")
 
@@ -194,12 +191,6 @@ def why_needed(session: Session, node: str) -> str | None:
     return None
 
 
-def do(session: Session, call: Call[T]) -> T:
-    """Make a call of the client library. Raises Failure."""
-    reply = session.call(call.method, call.within(session.seconds), changes=call.changes)
-    return call.answer(reply)
-
-
 def forget(session: Session, name: str, *, keeps_needs: bool = False) -> bool:
     """Delete the records of a unit that has no agent, and return whether it had any. Raises
     Failure, with the status COMPARE_FAILED if an agent has appeared or a record has changed.
@@ -219,7 +210,7 @@ def forget(session: Session, name: str, *, keeps_needs: bool = False) -> bool:
         has_no_agent = is_queued(name, queue[0])
     unchanged = [Compare(key, modified=modified) for key, modified in records.items()]
     deletions = [Delete(key) for key in records]
-    if not do(session, calls.txn(Txn([has_no_agent, *unchanged], deletions))):
+    if not session.do(calls.txn(Txn([has_no_agent, *unchanged], deletions))):
         message = f"{name} has just been elected or changed: check `raftctl units`, and try again"
         raise Failure(message, ExitCode.COMPARE_FAILED)
     return True
@@ -234,7 +225,7 @@ def withdraw_move(session: Session, name: str, node: str) -> None:
     """Delete the request for a move that was refused, so that it does not happen later."""
     key = f"{MOVES}{name}"
     with suppress(Failure):
-        do(session, calls.txn(Txn([Compare(key, value=node)], [Delete(key)])))
+        session.do(calls.txn(Txn([Compare(key, value=node)], [Delete(key)])))
 
 
 def until(

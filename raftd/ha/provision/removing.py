@@ -279,7 +279,7 @@ class Removal:
             survey.is_queued(name, successor),
         ]
         request = Put(MOVES + name, successor.node)
-        return survey.do(self._session, calls.txn(Txn(conditions, [request]))).succeeded
+        return self._session.do(calls.txn(Txn(conditions, [request]))).succeeded
 
     def _forget_if_last(self) -> None:
         """Wait a limited time until this host has left the queue for the set's lock. If no other

@@ -14,7 +14,7 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import findings
 from raftd.ha.cluster.session import Session, fetch_status
-from raftd.ha.cluster.survey import do, leases
+from raftd.ha.cluster.survey import leases
 from raftd.ha.local.files import Files
 from raftd.ha.reboot import comeback, turns
 from raftd.ha.reboot.steps import problem, wait_until_none, why_unsafe_to_stop
@@ -74,7 +74,7 @@ def _take_turn(session: Session, host: RebootHost) -> tuple[str, int]:
             raise Postponed(findings.message(finding))
     comeback.check(status, host, reboots=False)
     name, now_ms = status["node"], turns.agreed_ms(status, int(host.time() * 1000))
-    lease = do(session, calls.grant(TURN_S)).id
+    lease = session.do(calls.grant(TURN_S)).id
     # With `drained`, a `raftctl reboot` that finds this turn releases it without an undrain.
     if not turns.take(session, before, Turn(name, NO_BOOT, drained=True, since_ms=now_ms), lease):
         _release(session, lease)
@@ -84,7 +84,7 @@ def _take_turn(session: Session, host: RebootHost) -> tuple[str, int]:
 
 def _release(session: Session, lease: int) -> None:
     with suppress(Failure):  # the lease then expires
-        do(session, calls.revoke(lease))
+        session.do(calls.revoke(lease))
 
 
 def _check_services(session: Session) -> None:

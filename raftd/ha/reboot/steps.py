@@ -16,7 +16,7 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.cluster import findings
 from raftd.ha.cluster.session import Session, fetch_status
-from raftd.ha.cluster.survey import do, why_needed
+from raftd.ha.cluster.survey import why_needed
 from raftd.ha.reboot import comeback, host_services, turns, work
 from raftd.ha.reboot.this_host import CHECKS, Postponed, RebootHost
 from raftd.workloads.finding_codes import Effect
@@ -201,7 +201,7 @@ class Steps:
         if self._on_local_data is OnLocalData.REFUSE:
             raise Failure(f"refused: {reason}", ExitCode.REFUSED)
         boot = self._host.boot_id().replace("-", "")
-        do(self._session, calls.put(f"{BLOCKED_REBOOTS}{name}", boot, None))
+        self._session.do(calls.put(f"{BLOCKED_REBOOTS}{name}", boot, None))
         return reason
 
     def _release(self, turn: Turn) -> None:

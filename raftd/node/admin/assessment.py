@@ -12,7 +12,6 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from raftd.node.admin.reports import ChangeReport, QuorumReport
 from raftd.node.admin.spares import SILENT
 from raftd.raft import changes, membership, quorum
 from raftd.raft.changes import (
@@ -26,6 +25,7 @@ from raftd.raft.changes import (
 from raftd.raft.configuration import Configuration
 from raftd.raft.refusals import ChangeRefused, NothingToDo
 from raftd.raft.view import View
+from raftd.reports import ChangeReport, QuorumReport
 from raftd.wire import address
 
 

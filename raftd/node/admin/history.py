@@ -14,11 +14,11 @@ from msgspec.structs import replace
 
 import raftd
 from raftd.errors import NoSuchState, Refused
-from raftd.node.admin.reports import SnapshotInfo
 from raftd.node.applying.applier import Applier
 from raftd.node.applying.snapshots import SnapshotFailed, Snapshots
 from raftd.node.core import Core
 from raftd.raft.persistent import SnapshotMetadata
+from raftd.reports import SnapshotInfo
 from raftd.scheduler.thread_limit import ThreadLimit
 from raftd.state_machine.formats import FIRST_RELEASE
 from raftd.state_machine.replay import replay

@@ -6,11 +6,11 @@ import msgspec
 import trio
 
 from raftd.errors import NoSuchEntry, Refused
-from raftd.node.admin.reports import LogEntry, LogInfo
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
 from raftd.raft.log import Entry, EntryType
 from raftd.raft.membership import describe
+from raftd.reports import LogEntry, LogInfo
 from raftd.scheduler.thread_limit import ThreadLimit
 from raftd.state_machine import replay, state_hash
 from raftd.storage.damage import Damage

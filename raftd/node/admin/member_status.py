@@ -5,10 +5,11 @@ from __future__ import annotations
 import msgspec
 import trio
 
-from raftd.node.admin.reports import MemberStatus, NodeReport, PeerReport
+from raftd.node.admin.reports import NodeReport, PeerReport
 from raftd.node.diagnosis.differences import wrong_clocks
 from raftd.node.peers.peers import Peers
 from raftd.raft.configuration import Configuration
+from raftd.reports import MemberStatus
 
 
 def describe(

@@ -19,7 +19,6 @@ from raftd.errors import Busy, CallFailed, NoQuorum, OutcomeUnknown, Refused
 from raftd.node.admin import key_rules, transfers
 from raftd.node.admin.assessment import assess, responding, with_spares
 from raftd.node.admin.clocks import agreed_time_ms
-from raftd.node.admin.reports import ChangeReport
 from raftd.node.admin.status import Status
 from raftd.node.core import Core
 from raftd.node.peers.fallback import has_moved_to
@@ -45,6 +44,7 @@ from raftd.raft.raft import NotLeader
 from raftd.raft.refusals import ChangeRefused
 from raftd.raft.state import Role
 from raftd.raft.view import View
+from raftd.reports import ChangeReport
 from raftd.scheduler.future import Future
 from raftd.state_machine import features
 from raftd.state_machine.state_hash import context_of

@@ -15,7 +15,6 @@ import trio
 
 from raftd.errors import CallFailed, NoQuorum, OutcomeUnknown, Refused
 from raftd.node.admin.history import History
-from raftd.node.admin.reports import SnapshotInfo
 from raftd.node.applying.applier import Applier
 from raftd.node.applying.snapshots import SnapshotFailed, Snapshots
 from raftd.node.core import Core
@@ -25,6 +24,7 @@ from raftd.raft.log import EntryType
 from raftd.raft.persistent import SnapshotMetadata
 from raftd.raft.raft import Busy, NotLeader
 from raftd.raft.state import Role
+from raftd.reports import SnapshotInfo
 from raftd.scheduler.future import Future
 from raftd.state_machine.state_machine import StateLost
 from raftd.storage.damage import Damage

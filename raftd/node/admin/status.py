@@ -12,7 +12,7 @@ import raftd
 from raftd.node.admin import member_status, speeds
 from raftd.node.admin.data_size import DataSize
 from raftd.node.admin.poll import poll
-from raftd.node.admin.reports import ClusterStatus, MemberStatus, NodeReport, PeerReport, Vitals
+from raftd.node.admin.reports import NodeReport, PeerReport, Vitals
 from raftd.node.admin.spares import Spares
 from raftd.node.admin.write_test import OUTAGE_S, WriteTest
 from raftd.node.applying.applier import Applier
@@ -28,6 +28,7 @@ from raftd.node.space.gauge import Gauge
 from raftd.quantities import duration
 from raftd.raft import quorum
 from raftd.raft.state import Role
+from raftd.reports import ClusterStatus, MemberStatus
 from raftd.scheduler.future import Future
 from raftd.state_machine.state_hash import context_of
 from raftd.wire.client_messages import ReportRequest, ReportResponse

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-from raftd.node.admin.reports import ClusterStatus, NodeReport, Vitals
+from raftd.node.admin.reports import NodeReport, Vitals
 from raftd.node.admin.spares import Link
 from raftd.raft.configuration import Configuration
 from raftd.raft.state import Settings
+from raftd.reports import ClusterStatus
 
 
 class ClusterFacts(NamedTuple):

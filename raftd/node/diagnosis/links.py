@@ -13,7 +13,8 @@ import msgspec
 
 from raftd.config import shared
 from raftd.findings import Finding, finding
-from raftd.node.admin.reports import MemberStatus, Vitals
+from raftd.node.admin.reports import Vitals
+from raftd.reports import MemberStatus
 from raftd.transport import troubles
 from raftd.wire import address
 

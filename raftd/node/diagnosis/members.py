@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from raftd.findings import Finding, finding
-from raftd.node.admin.reports import MemberStatus
 from raftd.node.diagnosis import links
 from raftd.node.diagnosis.cluster_facts import ClusterFacts
 from raftd.node.diagnosis.host import show_journal
 from raftd.quantities import duration
+from raftd.reports import MemberStatus
 from raftd.transport.troubles import is_unresolved, loses_large, origin_in
 
 _RECENT_MS = 60_000

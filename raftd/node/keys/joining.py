@@ -16,7 +16,6 @@ import trio
 from raftd.errors import CallFailed, NoSuchMember, Refused
 from raftd.journal import events
 from raftd.node.admin.members import Members
-from raftd.node.admin.reports import ChangeReport
 from raftd.node.core import Core
 from raftd.node.keys import tokens
 from raftd.node.keys.trusted import Trusted
@@ -24,6 +23,7 @@ from raftd.raft.changes import AddMember, ReplaceMember
 from raftd.raft.configuration import Roster, Token
 from raftd.raft.key_changes import NO_OWN_KEYS, NewToken, UseToken
 from raftd.raft.refusals import no_member
+from raftd.reports import ChangeReport
 from raftd.state_machine.state_hash import context_of
 from raftd.wire import joining
 from raftd.wire.joining import (

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from raftd.node.admin.reports import ChangeReport
 from raftd.raft.changes import (
     AddMember,
     Change,
 )
+from raftd.reports import ChangeReport
 from tests.raftd.node.cluster import Cluster, Host, until
 
 

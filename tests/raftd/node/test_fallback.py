@@ -5,12 +5,12 @@ import random
 import pytest
 import trio
 
-from raftd.node.admin.reports import MemberStatus
 from raftd.node.diagnosis import links
 from raftd.node.peers.clones import IsClone
 from raftd.node.peers.fallback import PATIENCE
 from raftd.node.peers.routes import Routes
 from raftd.raft.changes import SetAddress
+from raftd.reports import MemberStatus
 from raftd.transport import troubles
 from tests.raftd.node.cluster import Network, Port, Weather, until
 from tests.raftd.node.membership import change

@@ -14,15 +14,6 @@ import trio
 from raftd import errors
 from raftd.api.api import Api
 from raftd.api.leases.leases import Leases
-from raftd.node.admin.reports import (
-    ChangeReport,
-    ClusterStatus,
-    LogEntry,
-    LogInfo,
-    MemberStatus,
-    QuorumReport,
-    SnapshotInfo,
-)
 from raftd.node.admin.reseeding import Reseeded
 from raftd.node.integrity.monitor import DamageReport, VerificationReport
 from raftd.node.node import Node
@@ -35,11 +26,20 @@ from raftd.raft.changes import (
     target,
 )
 from raftd.raft.configuration import Configuration
+from raftd.reports import (
+    ChangeReport,
+    ClusterStatus,
+    LogEntry,
+    LogInfo,
+    MemberStatus,
+    QuorumReport,
+    SegmentInfo,
+    SnapshotInfo,
+)
 from raftd.scheduler.future import Future
 from raftd.state_machine.kv import commands, queries
 from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.state_machine.state_machine import Committed
-from raftd.storage.disk import SegmentInfo
 from raftd.varlink.handlers import Handlers
 from tests.raftd.varlink.fake_leases import FakeLeases
 from tests.support.database import memory_database

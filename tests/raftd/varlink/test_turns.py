@@ -13,7 +13,7 @@ import trio.lowlevel
 from trio.testing import wait_all_tasks_blocked
 
 from raftd.api.base.poller import Poller
-from raftd.node.admin.reports import LogEntry
+from raftd.reports import LogEntry
 from raftd.scheduler.scheduler import Scheduler, Timer
 from raftd.scheduler.turns import Owner, Turns
 from tests.raftd.varlink.clients import (

@@ -6,9 +6,10 @@ from pathlib import Path
 
 import msgspec
 
-from raftd.node.admin.reports import ChangeReport, NodeReport
+from raftd.node.admin.reports import NodeReport
 from raftd.node.events import event
 from raftd.raft.log import EntryType
+from raftd.reports import ChangeReport
 from raftd.state_machine import features
 from raftd.state_machine.kv import commands
 from raftd.state_machine.state_machine import decode_command
