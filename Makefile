@@ -177,7 +177,7 @@ fix: $(VENV)/dev.stamp
 
 SEEDS ?= 1000
 simulate: $(VENV)/dev.stamp
-	$(BIN)/python -m tests.simulation $(if $(SEED),$(SEED) $(if $(STATE_TRACE),--state-trace $(STATE_TRACE)), \
+	$(BIN)/python -m tests.simulation $(if $(SEED),$(SEED), \
 		$(if $(MUTATIONS),--mutations,--seeds $(SEEDS)))
 
 # $(call option,NAME,name): --name VALUE, if NAME is set

@@ -30,11 +30,9 @@ Exit statuses:
 
 \b
 Environment:
-  RAFTD_LOG          Log levels, such as debug or info,raft=debug. Overrides
-                     `log` in the configuration. The modules are raft, node,
-                     storage, state, transport, varlink, http, etcd, daemon.
-  RAFTD_STATE_TRACE  Directory for traces of the Raft algorithm. Overrides
-                     `state_trace` in the configuration.
+  RAFTD_LOG  Log levels, such as debug or info,raft=debug. Overrides `log`
+             in the configuration. The modules are raft, node, storage,
+             state, transport, varlink, http, etcd, daemon.
 """
 
 

@@ -82,7 +82,6 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
     own_keys: bool = False
     tls: TlsFiles | None = None
     """The files for encrypted connections, or None if no address needs them."""
-    state_trace: Path | None = None
     limits: Limits = Limits()
     etcd: Etcd = Etcd()
     metrics: Metrics = Metrics()
@@ -152,6 +151,8 @@ class _Reading:
         tls = top.pop("tls", None)
         etcd = self._etcd(top.pop("etcd", {}))
         metrics = self._metrics(top.pop("metrics", {}))
+        if top.pop("state_trace", None):
+            self._warn("state_trace", "has no effect, because raftd writes no traces; remove it")
         top.setdefault("name", self._source.stem)
         values = self._checked("", top, settings.SETTINGS, _defaults(Config))
         members = self._members(declared, joins=values.get("join") is not None)

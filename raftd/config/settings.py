@@ -135,10 +135,6 @@ def _path(value: object) -> Path:
     return Path(os.path.normpath(path))
 
 
-def _optional_path(value: object) -> Path | None:
-    return _path(value) if _text(value) else None
-
-
 def socket_path(value: object) -> Path:
     path = _path(value)
     size = len(os.fsencode(path))
@@ -209,7 +205,6 @@ SETTINGS: dict[str, Check] = {
     "socket_group": _group,
     "allow_plaintext": _truth,
     "own_keys": _truth,
-    "state_trace": _optional_path,
 }
 TLS: dict[str, Check] = {
     "ca_file": _path,

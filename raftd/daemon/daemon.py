@@ -48,7 +48,6 @@ from raftd.raft.state import Settings
 from raftd.scheduler.raw_clock import RawClock
 from raftd.scheduler.scheduler import Scheduler
 from raftd.state_machine.sqlite import SqliteState
-from raftd.state_trace.file import VARIABLE, TraceFile
 from raftd.storage.disk import (
     Disk,
     DiskFull,
@@ -181,7 +180,6 @@ async def _run(
             _settings(config),
             rng=random.SystemRandom(),
             addresses=config.members,
-            state_trace=_state_trace(config),
             network_facts=transport.facts,
             keys=keys,
             meter=measure_file_system,
@@ -222,12 +220,6 @@ def _transport(
         own_key=keys.keyring.key,
         allow_plaintext=config.allow_plaintext,
     )
-
-
-def _state_trace(config: Config) -> TraceFile | None:
-    """Open the state trace file, if tracing is enabled. Raises CannotTrace."""
-    directory = os.environ.get(VARIABLE) or config.state_trace
-    return TraceFile(Path(directory), config.name) if directory else None
 
 
 async def _serve(

@@ -18,7 +18,6 @@ from raftd.state_machine.errors import StateError
 from raftd.state_machine.features import NotSupported
 from raftd.state_machine.state_hash import Diverged
 from raftd.state_machine.state_machine import StateLost
-from raftd.state_trace.file import CannotTrace
 from raftd.storage.disk import DirectoryDamaged, DiskFull, StorageFailed
 from raftd.storage.errors import EXIT_STATUSES, FULL
 from raftd.transport.transport import AddressInUse, CannotListen
@@ -35,7 +34,6 @@ _STATUSES: dict[type[BaseException], ExitStatus] = EXIT_STATUSES | {
     SocketError: ExitStatus.TRY_AGAIN,
     SocketInUse: ExitStatus.TRY_AGAIN,
     StateLost: ExitStatus.TRY_AGAIN,
-    CannotTrace: ExitStatus.CONFIGURATION,
     ConfigError: ExitStatus.CONFIGURATION,
     CredentialsError: ExitStatus.CONFIGURATION,
     WrongUser: ExitStatus.USAGE,

@@ -1,4 +1,4 @@
-"""`WRITER` writes a running node's log lines and state trace without blocking its event loop."""
+"""`WRITER` writes a running node's log lines without blocking its event loop."""
 
 from __future__ import annotations
 

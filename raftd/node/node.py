@@ -6,7 +6,6 @@ algorithm's updates, using the other components.
 
 from __future__ import annotations
 
-import functools
 import logging
 import random
 import time
@@ -76,8 +75,6 @@ from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Scheduler
 from raftd.state_machine.state_hash import context_of
 from raftd.state_machine.state_machine import StateMachine
-from raftd.state_trace.events import Sink
-from raftd.state_trace.traced import TracedRaft
 from raftd.storage.disk import Disk
 from raftd.wire import record
 
@@ -99,20 +96,19 @@ class Node:
         rng: random.Random,
         addresses: Mapping[str, str] | None = None,
         wall_clock: Callable[[], float] = time.time,
-        state_trace: Sink | None = None,
         network_facts: Facts = tuple,
         keys: KeyStore | None = None,
         meter: Meter | None = None,
     ) -> None:
         """Create the components of the node.
 
-        `addresses` of members are used until the first membership change. The algorithm's events
-        go to `state_trace`, if given. `network_facts` reports the network's problems.
-        `keys` must already be loaded. Without a `meter`, the free disk space is unknown."""
+        `addresses` of members are used until the first membership change. `network_facts` reports
+        the network's problems. `keys` must already be loaded. Without a `meter`, the free disk
+        space is unknown."""
         self.name = disk.identity.name
         self._network = network
         clock = Clock(wall_clock)
-        raft = _algorithm(scheduler, disk, machine, settings, rng, clock.now, state_trace)
+        raft = _algorithm(scheduler, disk, machine, settings, rng, clock.now)
         stall_limit = settings.raft.election_timeout[1]
         self.core = core = Core(
             raft,
@@ -400,15 +396,11 @@ def _algorithm(
     settings: NodeSettings,
     rng: random.Random,
     wall_clock: Callable[[], float],
-    state_trace: Sink | None,
 ) -> Algorithm:
     def encode(index: int, term: int, entry_type: EntryType, payload: bytes) -> bytes:
         return record.encode(index, term, entry_type, payload, int(wall_clock() * 1000))
 
-    make: Callable[..., Raft] = Raft
-    if state_trace is not None:
-        make = functools.partial(TracedRaft, state_trace)
-    raft = make(
+    raft = Raft(
         disk.identity.name,
         disk.recovered,
         settings.raft,

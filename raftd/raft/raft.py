@@ -180,7 +180,7 @@ class Raft:
 
     def use_shortcuts(self) -> None:
         """Record that all members support witnesses, promises and overlapping rounds."""
-        self.state.has_shortcuts = self.state.gives_promises = True
+        self.state.has_shortcuts = True
 
     def read_index(
         self, now: float, witness: Witness | None = None, *, needs_index: bool = True

@@ -174,7 +174,6 @@ class State:
         """Preferences for a successor: rank 0 is never chosen, and the default is 1."""
         self.progress: dict[str, Progress] = {}
         self.term_start_index = 0
-        self.gives_promises = False
         self.promised_index = 0
         """The highest promise of this term."""
         self.heartbeat_deadline = math.inf

@@ -6,12 +6,10 @@ import argparse
 import os
 from collections.abc import Sequence
 from contextlib import nullcontext
-from pathlib import Path
 
 from tests.simulation import campaign, discovery, mutations
 from tests.simulation.simulator.plan import plan
 from tests.simulation.simulator.stage import play
-from tests.simulation.simulator.state_trace import StateTrace
 from tests.simulation.simulator.world import Result, World
 
 STORIES = discovery.stories()
@@ -30,19 +28,14 @@ def main(arguments: Sequence[str]) -> int:
     if options.seed is None:
         print("Which seed? `python -m tests.simulation SEED`, or `--seeds N` for many.")
         return 2
-    return replay(options.seed, options.last, options.mutation, options.state_trace)
+    return replay(options.seed, options.last, options.mutation)
 
 
-def replay(
-    seed: int, last: int | None, mutation: str | None, state_trace: Path | None = None
-) -> int:
+def replay(seed: int, last: int | None, mutation: str | None) -> int:
     """One seed, with its trace: the same every time."""
-    trace = StateTrace() if state_trace else None
-    world = World(plan(seed), state_trace=trace)
+    world = World(plan(seed))
     print(world.plan)
     result = _show(world, last, mutation)
-    if state_trace is not None and trace is not None:
-        state_trace.write_bytes(b"".join(trace.lines))
     print(campaign.one_line(result))
     return 1 if result.property else 0
 
@@ -61,9 +54,6 @@ def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--story", choices=STORIES, help="play this instead of random faults")
     parser.add_argument("--last", type=int, help="with SEED: only so many lines of the trace")
     parser.add_argument("--mutation", help="with SEED: with this deliberate bug")
-    parser.add_argument(
-        "--state-trace", type=Path, metavar="FILE", help="with SEED: write its state trace there"
-    )
     parser.add_argument("--seeds", type=int, help="run so many seeds")
     parser.add_argument("--first", type=int, default=0, help="with --seeds: from this one on")
     parser.add_argument(

@@ -223,6 +223,7 @@ def test_a_path_that_is_not_a_readable_file_is_refused(tmp_path: Path) -> None:
             "[members]\n" + "".join(f'node{n} = "tls+tcp://127.0.0.1:{n}"\n' for n in range(1, 10)),
             "members: 9 nodes make writes slow; use 3, 5 or 7",
         ),
+        (f'state_trace = "/var/tmp/traces"\n{ONE}', "state_trace: has no effect"),
     ],
 )
 def test_probable_mistakes_give_a_warning(file: Path, text: str, expected: str) -> None:

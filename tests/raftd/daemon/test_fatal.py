@@ -10,7 +10,6 @@ from raftd.daemon.daemon import PAUSE_WITHOUT_SPACE
 from raftd.daemon.fatal import cause_of, explain
 from raftd.state_machine.features import NotSupported
 from raftd.state_machine.state_machine import StateLost
-from raftd.state_trace.file import CannotTrace
 from raftd.storage.disk import DiskFull, StorageFailed
 from tests.support.paths import REPOSITORY
 
@@ -28,10 +27,8 @@ def test_the_error_of_a_task_determines_the_exit_status(error, status):
 def test_every_error_that_a_lack_of_space_causes_lets_systemd_try_again(number):
     lost = StateLost(EIO, "cannot sync the state", "kv.db")
     lost.__cause__ = OSError(number, "no space")
-    untraced = CannotTrace("cannot write")
-    untraced.__cause__ = OSError(number, "no space", "trace")
     halfway = StorageFailed("write to", Path("log"), number)
-    for error in (lost, untraced, halfway, OSError(number, "no space", "file")):
+    for error in (lost, halfway, OSError(number, "no space", "file")):
         cause = cause_of(ExceptionGroup("tasks", [error]))
         assert isinstance(cause, DiskFull)
         assert explain(cause) == 75

@@ -131,7 +131,6 @@ class Process:
                         rng=Random(f"dice {world.plan.seed} {self.name} {self.host.lives}"),
                         wall_clock=lambda: NOON + world.now + self.host.wall_offset,
                         keys=self.host.keys,
-                        state_trace=world.state_trace,
                     )
                     self._watch()
                     if self.host.differs:

@@ -36,7 +36,6 @@ from tests.simulation.simulator.plan import Plan
 from tests.simulation.simulator.process import Process, own_name
 from tests.simulation.simulator.settling import settle
 from tests.simulation.simulator.space import FickleGauge
-from tests.simulation.simulator.state_trace import StateTrace
 from tests.simulation.simulator.trace import Trace
 from tests.simulation.simulator.violation import Violation
 from tests.simulation.simulator.virtual_time import VirtualTime
@@ -64,9 +63,7 @@ class Result(msgspec.Struct):
 class World:
     """`nodes` by name. `history` is what the clients saw."""
 
-    def __init__(
-        self, plan: Plan, *, echo: bool = False, state_trace: StateTrace | None = None
-    ) -> None:
+    def __init__(self, plan: Plan, *, echo: bool = False) -> None:
         self.plan = plan
         self.trace = Trace(echo=echo)
         self.random = Random(f"world {plan.seed}")
@@ -76,9 +73,6 @@ class World:
             name: Host(name, str(plan.seed), self.initial, plan.disk_latency)
             for name in self.initial.voters
         }
-        self.state_trace = state_trace
-        if state_trace is not None:
-            state_trace.now = lambda: self.now
         self.faults: Counter[str] = Counter()
         self.turns = 0
         """Of all nodes together."""
