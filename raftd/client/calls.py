@@ -44,16 +44,18 @@ class Call(Generic[T]):
     """A Varlink request, and the function `read` that parses its reply.
 
     `changes` is true if the call can modify the store, so it must not be sent twice.
+    `adds_timeout` is false if the method has no `timeout_ms`, or if `parameters` already sets it.
     """
 
     method: str
     parameters: Parameters
     read: Callable[[Parameters], T]
     changes: bool = False
+    adds_timeout: bool = True
 
     def within(self, seconds: float | None) -> Parameters:
         """Return the parameters with `timeout_ms` added, for a client that waits `seconds`."""
-        if seconds is None:
+        if seconds is None or not self.adds_timeout:
             return self.parameters
         return self.parameters | {"timeout_ms": daemon_timeout_ms(seconds)}
 
@@ -123,9 +125,11 @@ def keys(
     return Call(f"{KV}.Range", parameters, _keys)
 
 
-def history(key: Text, *, prefix: bool, before: int | None, limit: int | None) -> Call[HistoryPage]:
+def history(
+    key: Text, *, prefix: bool, before: int | None, limit: int | None, stale: bool = False
+) -> Call[HistoryPage]:
     count = PAGE if limit is None else min(limit, PAGE)
-    parameters = _specified(key=wire(key), prefix=prefix, before=before, limit=count)
+    parameters = _specified(key=wire(key), prefix=prefix, before=before, limit=count, stale=stale)
     return Call(f"{KV}.History", parameters, _history_page)
 
 
@@ -331,6 +335,7 @@ def _event(fields: Parameters) -> Event:
         node=str(fields["node"]),
         time_ms=_number(fields, "time_ms"),
         client=fields.get("client"),
+        lease=None if fields.get("lease") is None else _number(fields, "lease"),
     )
 
 

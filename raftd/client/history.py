@@ -10,18 +10,25 @@ from raftd.client.values import Event, Text
 class HistoryPager:
     """Pages through the changes of `key`, or of all keys with that prefix, newest first."""
 
-    def __init__(self, key: Text, *, prefix: bool, before: int | None, limit: int | None) -> None:
+    def __init__(
+        self, key: Text, *, prefix: bool, before: int | None, limit: int | None, stale: bool = False
+    ) -> None:
         self._key = key
         self._prefix = prefix
         self._before = before
         self._remaining = limit
+        self._stale = stale
         self._more = limit is None or limit > 0
 
     def next_call(self) -> calls.Call[calls.HistoryPage] | None:
         if not self._more:
             return None
         return calls.history(
-            self._key, prefix=self._prefix, before=self._before, limit=self._remaining
+            self._key,
+            prefix=self._prefix,
+            before=self._before,
+            limit=self._remaining,
+            stale=self._stale,
         )
 
     def take(self, page: calls.HistoryPage) -> tuple[Event, ...]:

@@ -54,7 +54,8 @@ class Event:
 
     `uid` is the user who made the change, `node` is the node that received it, and `time_ms` is its
     Unix time in milliseconds. All three are None in a resync. `client` is the name of the remote
-    client that made the change, if any.
+    client that made the change, if any. `lease` is the ID of the lease that the key is attached to,
+    or for a deletion, of the lease whose end caused it.
     """
 
     revision: int
@@ -66,6 +67,7 @@ class Event:
     node: str | None = None
     time_ms: int | None = None
     client: str | None = field(default=None, repr=False)
+    lease: int | None = field(default=None, repr=False, compare=False)
 
     @property
     def text(self) -> str | None:

@@ -8,7 +8,8 @@ from typing import Any, TypeVar
 from raftd.client.blocking import BlockingConnection
 from raftd.client.calls import Call
 from raftd.client.errors import CallError, NoAnswer
-from raftd.client.protocol import NODE, daemon_timeout_ms
+from raftd.client.protocol import KV, NODE, daemon_timeout_ms
+from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import call_errors, discovery
 
 T = TypeVar("T")
@@ -42,7 +43,13 @@ class Session:
 
     def do(self, call: Call[T]) -> T:
         """Make a typed call, and return its result."""
-        reply = self.call(call.method, call.within(self.seconds), changes=call.changes)
+        try:
+            reply = self.call(call.method, call.within(self.seconds), changes=call.changes)
+        except Failure as failure:
+            cause = failure.__cause__
+            if isinstance(cause, CallError) and cause.name == f"{KV}.NotFound":
+                return call.refused(cause)
+            raise
         with call_errors.checked_reply():
             return call.answer(reply)
 
