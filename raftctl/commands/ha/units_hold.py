@@ -16,11 +16,11 @@ from raftctl.output.command_session import CommandSession
 from raftctl.parsing.completion import complete_units
 from raftctl.parsing.options import Command, pass_session
 from raftd.client import calls
-from raftd.client.values import Compare, Delete, Put, Txn
+from raftd.client.values import Delete, Put
 from raftd.ha.base import text
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
-from raftd.ha.cluster import records, survey
+from raftd.ha.cluster import conditional, records, survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.systemd.unit import service_for
 from raftd.workloads import agents, services
@@ -125,8 +125,8 @@ def _clear_held_status(session: CommandSession, name: str) -> None:
     """Replace the status of a dead agent, which would show the hold until its lease expires."""
     for each in survey.locks(session).get(name, ()):
         if each.status in {Status.HELD, Status.HELD_STOPPED}:
-            put = Put(key := place_of(name, each.lease), Status.WAITS, lease=each.lease)
-            session.do(calls.txn(Txn([Compare(key, value=each.state)], [put])))
+            put = Put(place_of(name, each.lease), Status.WAITS, lease=each.lease)
+            conditional.write_if_value(session, each.state, put)
 
 
 def _holder(session: CommandSession, name: str) -> str:
@@ -178,9 +178,9 @@ def _read(session: CommandSession, name: str) -> Hold | None:
 
 def _replace(session: CommandSession, name: str, old: Hold | None, new: Hold | None) -> bool:
     key = f"{HOLDS}{name}"
-    same = Compare(key, absent=True) if old is None else Compare(key, value=services.encode(old))
+    old_value = None if old is None else services.encode(old)
     change = Delete(key) if new is None else Put(key, services.encode(new), lease=new.lease)
-    return session.do(calls.txn(Txn([same], [change]))).succeeded
+    return conditional.write_if_value(session, old_value, change)
 
 
 def _wait(session: CommandSession, name: str, is_done: Callable[[Hold], bool]) -> Hold | None:

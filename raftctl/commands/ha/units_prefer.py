@@ -16,12 +16,12 @@ from raftctl.parsing import ttl
 from raftctl.parsing.completion import complete_members, complete_units
 from raftctl.parsing.options import Command, pass_session
 from raftd.client import calls
-from raftd.client.values import Compare, Delete, Put, Txn
+from raftd.client.values import Delete, Put, Txn
 from raftd.ha.base import text
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.formats import duration
-from raftd.ha.cluster import survey
+from raftd.ha.cluster import conditional, survey
 from raftd.ha.cluster.session import fetch_status
 from raftd.ha.cluster.survey import Survey
 from raftd.ha.systemd import services
@@ -117,7 +117,7 @@ def suspend_return(session: CommandSession, name: str, preference: Preference) -
     """Suspend failback, unless the preference was changed concurrently. Raises Failure."""
     key = f"{PREFERENCES}{name}"
     put = Put(key, preferences.encode(preference._replace(suspended=True)))
-    session.do(calls.txn(Txn([Compare(key, value=preferences.encode(preference))], [put])))
+    conditional.write_if_value(session, preferences.encode(preference), put)
 
 
 def in_words(preference: Preference) -> str:

@@ -8,11 +8,11 @@ from raftctl.output.command_session import CommandSession
 from raftctl.parsing.completion import complete_members, complete_units
 from raftctl.parsing.options import Command, pass_session
 from raftd.client import calls
-from raftd.client.values import Compare, Delete, Put, Txn
+from raftd.client.values import Delete, Put, Txn
 from raftd.ha.base import text
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster import survey
+from raftd.ha.cluster import conditional, survey
 from raftd.ha.cluster.keys import below
 from raftd.workloads.keys import flaps_of, place_of
 from raftd.workloads.services import Candidate
@@ -69,6 +69,5 @@ def _reset(session: CommandSession, unit: str, host: Candidate) -> bool:
     The other agents use the entry regardless of their release. The host's own agent treats the new
     value as an instruction to reset its failures.
     """
-    key = place_of(unit, host.lease)
-    change = Txn([Compare(key, value=host.state)], [Put(key, Status.WAITS, lease=host.lease)])
-    return session.do(calls.txn(change)).succeeded
+    put = Put(place_of(unit, host.lease), Status.WAITS, lease=host.lease)
+    return conditional.write_if_value(session, host.state, put)

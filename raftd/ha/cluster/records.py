@@ -6,9 +6,10 @@ from collections.abc import Callable
 
 from raftd.client import calls
 from raftd.client.protocol import NODE
-from raftd.client.values import Compare, Item, Put, Txn
+from raftd.client.values import Item, Put
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
+from raftd.ha.cluster import conditional
 from raftd.ha.cluster.session import Session
 from raftd.workloads import set_records
 from raftd.workloads.set_records import SetRecord
@@ -41,9 +42,8 @@ def change(session: Session, unit: str, edit: Callable[[SetRecord], SetRecord]) 
         new = edit(old)
         if new == old:
             return old
-        unchanged = [Compare(key, modified=revision) for key, revision in old.revisions.items()]
         puts = [Put(key, value) for key, value in new.changes(old).items()]
-        if session.do(calls.txn(Txn(unchanged, puts))).succeeded:
+        if conditional.write(session, old.revisions, *puts):
             return old
     message = f"the record of {unit} keeps changing: check `raftctl units`, and try again"
     raise Failure(message, ExitCode.COMPARE_FAILED)

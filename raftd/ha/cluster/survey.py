@@ -8,11 +8,11 @@ from contextlib import suppress
 from shlex import quote
 from typing import Any, TypeVar
 
-from raftd.client import calls
 from raftd.client.protocol import LEASES, NODE
-from raftd.client.values import Compare, Delete, Txn
+from raftd.client.values import Compare, Delete
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
+from raftd.ha.cluster import conditional
 from raftd.ha.cluster.keys import below, revisions
 from raftd.ha.cluster.session import Session
 from raftd.ha.systemd.unit import elected_name, ip_of
@@ -208,9 +208,8 @@ def forget(session: Session, name: str, *, keeps_needs: bool = False) -> bool:
     queue = locks(session).get(name, [])
     if services.is_only_part(queue):  # No agent of the unit can run while another set has its lock.
         has_no_agent = is_queued(name, queue[0])
-    unchanged = [Compare(key, modified=modified) for key, modified in records.items()]
     deletions = [Delete(key) for key in records]
-    if not session.do(calls.txn(Txn([has_no_agent, *unchanged], deletions))):
+    if not conditional.write(session, records, *deletions, only_if=[has_no_agent]):
         message = f"{name} has just been elected or changed: check `raftctl units`, and try again"
         raise Failure(message, ExitCode.COMPARE_FAILED)
     return True
@@ -223,9 +222,8 @@ def is_queued(name: str, candidate: Candidate) -> Compare:
 
 def withdraw_move(session: Session, name: str, node: str) -> None:
     """Delete the request for a move that was refused, so that it does not happen later."""
-    key = f"{MOVES}{name}"
     with suppress(Failure):
-        session.do(calls.txn(Txn([Compare(key, value=node)], [Delete(key)])))
+        conditional.write_if_value(session, node, Delete(MOVES + name))
 
 
 def until(
