@@ -5,8 +5,11 @@ from __future__ import annotations
 from binascii import b2a_base64
 from typing import Any
 
+from raftd.workloads.finding_codes import CODES, Blocks
+
 LEADER_SINCE_MS = 1_763_900_000_000
 NOW_MS = LEADER_SINCE_MS + 11_520_000 + 4_000
+CLUSTER_ID = "5d41402abc4b2a76b9719d911017c592"
 
 
 def base64(data: bytes) -> str:
@@ -34,13 +37,37 @@ def member(name: str, **fields: Any) -> dict[str, Any]:
         "uptime_ms": 273_600_000,
         "version": "0.1.0",
         "problem": None,
+        "membership": "voter" if fields.get("voter", True) else "learner",
+        "drained": False,
+        "priority": 1,
+        "clock_ms": 0,
         "warnings": [],
+        "why_not_spare": None,
     } | fields
+
+
+def finding(code: str, subject: str, cause: str, **fields: Any) -> dict[str, Any]:
+    kind = CODES[code]
+    return {
+        "code": code,
+        "severity": kind.severity,
+        "subject": subject,
+        "cause": cause,
+        "command": "raftctl status",
+        "host": None,
+        "blocks_reboot": kind.blocks is Blocks.ALL_HOSTS,
+        "muted": False,
+        "never_muted": not kind.can_be_muted,
+    } | fields
+
+
+def member_finding(code: str, name: str, cause: str) -> dict[str, Any]:
+    return finding(code, name, cause, command=f"journalctl -e -u raftd@{name}", host=name)
 
 
 def unknown(name: str, **fields: Any) -> dict[str, Any]:
     """A member that does not answer."""
-    known = {"name", "address", "voter", "role", "reachable", "warnings"}
+    known = {"name", "address", "voter", "role", "reachable", "membership", "warnings"}
     nothing = dict.fromkeys(member(name).keys() - known)
     return member(name, role="unknown", reachable=False, **(nothing | fields))
 
@@ -48,7 +75,7 @@ def unknown(name: str, **fields: Any) -> dict[str, Any]:
 def healthy() -> dict[str, Any]:
     return {
         "node": "node1",
-        "cluster_id": "5d41402abc4b2a76b9719d911017c592",
+        "cluster_id": CLUSTER_ID,
         "role": "follower",
         "term": 7,
         "leader": "node2",
@@ -64,6 +91,11 @@ def healthy() -> dict[str, Any]:
             member("node2", role="leader"),
             member("node3", match_index=20_400, behind=12, last_index=20_400, applied_index=20_399),
         ],
+        "joint": False,
+        "removed": False,
+        "findings": [],
+        "grace_ms": 0,
+        "restore_wait_ms": 0,
     }
 
 
@@ -76,22 +108,31 @@ def one_down() -> dict[str, Any]:
             member("node2", role="leader"),
             unknown("node3", last_contact_ms=754_000, match_index=20_400, behind=12),
         ],
+        "findings": [member_finding("member-down", "node3", "does not respond")],
     }
 
 
 def no_quorum() -> dict[str, Any]:
+    reason = "no quorum: 1 of 3 voters answers, 2 are needed"
+    problem = "disk full: 0 bytes free on /var/lib/raftd/node1"
     return healthy() | {
         "role": "pre-candidate",
         "leader": None,
         "leader_since_ms": None,
         "writable": False,
-        "reason": "no quorum: 1 of 3 voters answers, 2 are needed",
+        "reason": reason,
         "failures_tolerated": 0,
         "members": [
             member("node1", role="pre-candidate", last_contact_ms=None, behind=None)
-            | {"problem": "disk full: 0 bytes free on /var/lib/raftd/node1"},
+            | {"problem": problem},
             unknown("node2"),
             unknown("node3", last_contact_ms=12_300),
+        ],
+        "findings": [
+            finding("no-quorum", "cluster", f"cannot write: {reason}"),
+            member_finding("member-problem", "node1", problem),
+            member_finding("member-down", "node2", "does not respond"),
+            member_finding("member-down", "node3", "does not respond"),
         ],
     }
 
@@ -179,12 +220,18 @@ def verification(**changes: Any) -> dict[str, Any]:
     return {"done_bytes": size, "total_bytes": size, "verification": result}
 
 
+def version(**fields: Any) -> dict[str, Any]:
+    """Return the reply to GetVersion."""
+    ids = {"cluster_id": CLUSTER_ID, "node_id": "7d793037a0760186574b0282f2f435e7"}
+    return {"version": "0.1.0", "node": "node1", **ids} | fields
+
+
 def answers() -> dict[str, Any]:
     """By the name of the method."""
     entries = short_log()
     return {
         "GetStatus": {"status": healthy()},
-        "GetVersion": {"version": "0.1.0", "node": "node1"},
+        "GetVersion": version(),
         "TransferLeadership": lambda asked: {"leader": asked.get("name", "node3")},
         "GetLogInfo": {"info": log_info()},
         "GetLogEntry": {"entry": entries[2], "payload": base64(b"\x93\x00\xa5node1\xc4\x04x")},
@@ -195,7 +242,11 @@ def answers() -> dict[str, Any]:
         "Put": {"revision": 42, "existed": False},
         "Get": {"item": item(b"app/mode", b"blue")},
         "Delete": {"revision": 43, "deleted": 1},
-        "Range": {"items": [item(b"app/1", b"one", 3), item(b"app/2", b"two", 5)], "more": False},
+        "Range": {
+            "items": [item(b"app/1", b"one", 3), item(b"app/2", b"two", 5)],
+            "more": False,
+            "revision": 42,
+        },
         "Txn": {
             "succeeded": True,
             "revision": 44,
