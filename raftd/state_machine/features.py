@@ -11,6 +11,10 @@ A node that supports a level supports all below it. Once every member has report
 the leader proposes a FEATURES entry with the highest common level. The level applies from this
 entry on. An older raftd refuses the entry, and the data directory (raftd.storage.directory).
 
+Every cluster starts at level 0, and old logs replay at their own levels. But a node submits no
+write until it has applied `BASELINE` (raftd.node.requests.writes), so the code that builds commands
+can assume this level. A majority is enough to reach it (raftd.node.admin.checks).
+
 All nodes must get the same state and the same results from an entry, even during a rolling upgrade.
 Any behavior that differs from that of an older raftd therefore requires a new level:
 
@@ -28,6 +32,8 @@ CHECKS = 1
 RELEASE_0_2 = 2
 RELEASE_0_3 = 3
 RELEASE_0_4 = 4
+BASELINE = RELEASE_0_4
+"""The lowest level at which this raftd writes."""
 SUPPORTED = RELEASE_0_4
 FIRST_VERSIONS = {CHECKS: "0.1.0", RELEASE_0_2: "0.2.0", RELEASE_0_3: "0.3.0", RELEASE_0_4: "0.4.0"}
 """The first version of raftd that supports each level."""

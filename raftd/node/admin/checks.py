@@ -29,6 +29,8 @@ log = logging.getLogger("raftd.node")
 _TIMEOUT = 1.0
 _SOON = 0.1
 """Seconds until the leader checks again whether all members respond."""
+_LINGER = 0.2
+"""Seconds for which the baseline waits for further members after a majority has responded."""
 _DAY = 86_400.0
 
 
@@ -67,8 +69,6 @@ class Checks:
         core, state = self._core, self._state
         while context_of(self._machine).level < core.settings.feature_level:
             if state.role is not Role.LEADER:
-                if state.leader is not None:  # to notice if it runs the first release
-                    core.scheduler.in_task(poll, self._peers, [state.leader], _TIMEOUT)
                 await core.roles_changed.park()
             elif self._machine.last_applied < state.term_start_index:
                 await core.progressed.park()  # an earlier leader may have raised it
@@ -79,20 +79,43 @@ class Checks:
                 await trio.sleep(_SOON)
 
     async def _offer(self) -> bool:
-        """Propose the highest common level, if it is new. Returns whether all members responded."""
-        answering = {name for name, each in self._state.progress.items() if each.answers}
-        before, self._answering = self._answering, answering
-        # A host that has not used its token does not count: it cannot join if it is older.
-        silent = self._state.progress.keys() - answering
-        if answering == before and silent & set(self._state.configuration.joined):
+        """Propose the highest common level, if it is new. Returns whether enough members responded.
+
+        Writes wait for the baseline, so a majority is enough for that. Higher levels need all
+        members. A host that has not used its token does not count: it cannot join if it is older.
+        """
+        level = context_of(self._machine).level
+        if level < features.BASELINE:
+            reports = await self._ask_majority()
+            is_enough = self._is_majority(reports)
+        elif self._is_member_still_down():
             return False
-        reports = await self._ask_all()
-        if not reports.keys() >= set(self._state.configuration.joined):
+        else:
+            reports = await self._ask_all()
+            is_enough = self._is_everybody(reports)
+        if not is_enough:
             return False
         supported = min(report.supports for report in reports.values())
-        if context_of(self._machine).level < supported:
+        if not self._is_everybody(reports):
+            supported = min(supported, features.BASELINE)
+        if supported >= features.BASELINE and supported > context_of(self._machine).level:
             self._propose(EntryType.FEATURES, features.encode(supported))
         return True
+
+    def _is_member_still_down(self) -> bool:
+        """Return whether a member is silent, and the same members respond as at the last call."""
+        answering = {name for name, each in self._state.progress.items() if each.answers}
+        before, self._answering = self._answering, answering
+        silent = self._state.progress.keys() - answering
+        return answering == before and not silent.isdisjoint(self._state.configuration.joined)
+
+    def _is_majority(self, reports: Mapping[str, NodeReport]) -> bool:
+        """Return whether this node and the members in `reports` are a majority of the voters."""
+        responding = {self._state.name, *reports}
+        return quorum.has_majority(self._state.configuration, lambda name: name in responding)
+
+    def _is_everybody(self, reports: Mapping[str, NodeReport]) -> bool:
+        return reports.keys() >= set(self._state.configuration.joined)
 
     async def _compare_states(self) -> None:
         while True:
@@ -185,6 +208,14 @@ class Checks:
         reports = {state.name: self._status.report()}
         reports.update(await poll(self._peers, state.peers, _TIMEOUT))
         return reports
+
+    async def _ask_majority(self) -> dict[str, NodeReport]:
+        """Like `_ask_all`, but wait only briefly for members that a majority does not need."""
+        state = self._state
+        reports = await poll(
+            self._peers, state.peers, _TIMEOUT, is_enough=self._is_majority, linger=_LINGER
+        )
+        return {state.name: self._status.report(), **reports}
 
 
 def hashes_at(index: int, reports: Mapping[str, NodeReport]) -> dict[str, int]:

@@ -9,7 +9,6 @@ import trio
 
 from raftd.node.admin.reports import NodeReport
 from raftd.node.peers.peers import PeerRefused, Peers
-from raftd.state_machine import features
 from raftd.transport.transport import Unreachable
 from raftd.wire.client_messages import ReportRequest, ReportResponse
 
@@ -24,11 +23,12 @@ async def poll(
     vitals: bool = False,
     probe: tuple[str, ...] = (),
     is_enough: Callable[[Mapping[str, NodeReport]], bool] = lambda _: False,
+    linger: float = 0.0,
 ) -> dict[str, NodeReport]:
     """Return the reports of the members that respond within `timeout` seconds.
 
-    The others are not waited for once `is_enough` accepts the reports that have arrived.
-    Half a round trip is subtracted from `time_ms`, so that the clocks can be compared.
+    Once `is_enough` accepts the reports that have arrived, the others get at most `linger` seconds
+    more. Half a round trip is subtracted from `time_ms`, so that the clocks can be compared.
     """
     reports: dict[str, NodeReport] = {}
 
@@ -38,13 +38,12 @@ async def poll(
             response = await peers.call(name, ReportRequest(vitals, probe=probe), timeout)
             if isinstance(response, ReportResponse):
                 report = _decode(response.report)
-                if report.supports <= features.CHECKS and not _has_tables(response.report):
-                    peers.versions.first_release.add(name)
                 half_ms = round((trio.current_time() - asked) * 500)
                 time_ms = report.time_ms - half_ms
                 reports[name] = msgspec.structs.replace(report, time_ms=time_ms)
                 if is_enough(reports):
-                    nursery.cancel_scope.cancel()
+                    scope = nursery.cancel_scope
+                    scope.deadline = min(scope.deadline, trio.current_time() + linger)
         except (Unreachable, PeerRefused, msgspec.DecodeError):
             return
 
@@ -52,8 +51,3 @@ async def poll(
         for name in names:
             nursery.start_soon(ask, name)
     return reports
-
-
-def _has_tables(report: bytes) -> bool:
-    """Return whether the report has the field `tables`, which only the first release omits."""
-    return "tables" in msgspec.msgpack.decode(report, type=dict[str, msgspec.Raw])

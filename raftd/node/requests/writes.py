@@ -1,8 +1,9 @@
 """Gets clients' commands into the log, each exactly once: `Writes.propose`.
 
-Writes wait in a queue until there is a leader. The leader appends them to its own log, and a
-follower sends them to the leader in batches (batches.py). They may enter the log only in the term
-in which this happens. After that, the log decides their outcome:
+Writes wait in a queue until there is a leader, and this node has applied `features.BASELINE`. The
+leader appends them to its own log, and a follower sends them to the leader in batches (batches.py).
+They may enter the log only in the term in which this happens. After that, the log decides their
+outcome:
 
 * This node applies the write, and responds to the client. On a follower, the leader's response with
   the result can arrive earlier.
@@ -39,7 +40,9 @@ from raftd.raft.log import Entry
 from raftd.raft.state import LEADER
 from raftd.scheduler.future import Future
 from raftd.scheduler.sweep import Sweep
+from raftd.state_machine import features
 from raftd.state_machine.replay import ID_IN_RECORD
+from raftd.state_machine.state_hash import context_of
 from raftd.state_machine.state_machine import ID_BYTES, Command, encode_command
 from raftd.wire.client_messages import MAX_FORWARDED
 
@@ -79,6 +82,8 @@ class Writes:
         self._queue: Batch = {}
         self._pauses = False
         """Whether the leader has just refused a batch, or disk space must first be measured."""
+        self._has_baseline = False
+        """Whether this node is known to have applied `features.BASELINE`."""
         self._lookup: _Lookup | None = None
         self._sent: Batch = {}
         """Writes that may be in the log."""
@@ -126,6 +131,9 @@ class Writes:
         leads = state.role is LEADER
         if not self._queue or self._pauses:
             return
+        if not self._has_baseline and context_of(self._machine).level < features.BASELINE:
+            return
+        self._has_baseline = True
         if self._lookup is not None and not self._lookup.found.is_done:
             return
         if self._sent and self._sent_term != state.current_term:
@@ -162,6 +170,13 @@ class Writes:
         leader = self._state.leader
         if leader is None:
             return NO_LEADER
+        level = context_of(self._machine).level
+        if level < features.BASELINE:
+            return (
+                f"writes require feature level {features.BASELINE}, but {self._state.name} is still"
+                f" at level {level}: check in `raftctl status` that all members respond, have"
+                " caught up, and run raftd 0.7.0 or later"
+            )
         return f"{leader}, the leader, did not accept the command in time"
 
     def _screen(self, writes: Batch) -> bool:
@@ -271,6 +286,8 @@ class Writes:
     def _applied(self, entries: Sequence[Entry], results: Sequence[bytes]) -> None:
         sent = self._sent
         if not sent:
+            if self._queue:  # they may wait for the baseline
+                self._scheduler.soon(self._submit)
             return
         now, waiting = trio.current_time(), len(sent)
         for entry, result in zip(entries, results, strict=True):
@@ -287,13 +304,11 @@ class Writes:
 
     def _skipped(self, results: Mapping[bytes, bytes]) -> None:
         """Resolve pending writes from a snapshot that has replaced their unapplied entries."""
-        if not self._sent:
-            return
         for each in [each for each in self._sent if each in results]:
             self._sent.pop(each).set(results[each])
         # If the log no longer knows the term, a newer snapshot is about to be installed.
         term = self._state.log.term(self._machine.last_applied)
-        if term is not None and term > self._sent_term:
+        if self._sent and term is not None and term > self._sent_term:
             self._end_term()
         else:
             self._scheduler.soon(self._submit)

@@ -2,7 +2,6 @@
 
 from contextlib import asynccontextmanager
 
-import msgspec
 import pytest
 
 from raftd import errors
@@ -10,7 +9,7 @@ from raftd.api.api import Api
 from raftd.api.base.access import Caller
 from raftd.state_machine import features
 from raftd.state_machine.kv.locks import key_of
-from tests.raftd.node.cluster import running, until
+from tests.raftd.node.cluster import running
 
 ROOT = {"caller": Caller(0), "timeout": 5}
 MEMBER = {"caller": Caller(4242), "timeout": 5}
@@ -18,13 +17,11 @@ REMOTE = {"caller": Caller.remote("patroni"), "timeout": 5}
 
 
 @asynccontextmanager
-async def serving(directory, level=features.RELEASE_0_2):
-    """The Api of a node, and the node. Below the newest level, one member has the older release."""
-    async with running(directory, started=("n1", "n2")) as cluster:
-        cluster.settings = msgspec.structs.replace(cluster.settings, feature_level=level)
-        await cluster.start("n3")
+async def serving(directory):
+    """Yield the Api of a node, and the node."""
+    async with running(directory) as cluster:
         node = cluster["n1"].node
-        await until(lambda: node.feature_level == level)
+        await node.until_feature_level(features.SUPPORTED)
         yield Api(node, reload=bool), node
 
 

@@ -37,6 +37,7 @@ from raftd.reports import (
     SnapshotInfo,
 )
 from raftd.scheduler.future import Future
+from raftd.state_machine import features
 from raftd.state_machine.kv import commands, queries
 from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.state_machine.state_machine import Committed
@@ -104,7 +105,7 @@ class FakeNode:
 
     def __init__(self) -> None:
         self.name = "node1"
-        self.feature_level = 2
+        self.feature_level = features.SUPPORTED
         self.has_own_keys = False
         self._tables = KeyValueTables()
         self._cursor = memory_database().cursor()
