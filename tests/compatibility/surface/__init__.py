@@ -1,9 +1,9 @@
-"""The public surface of each release, as a list of facts that must stay true.
+"""The public surface of the latest release, as a list of facts that must stay true.
 
-    python -m tests.compatibility.surface COMMIT      writes releases/COMMIT.txt
+    python -m tests.compatibility.surface COMMIT      writes released.txt
 
-declared.py and observed.py print the facts of the tree in which they run, so they must work with
-every release. superseded.txt has the facts of a release that a later one contradicts.
+declared.py and observed.py print the facts of the tree in which they run. removed.txt lists the
+released facts that the current version deliberately removes.
 """
 
 import os
@@ -12,9 +12,15 @@ import sys
 from pathlib import Path
 
 HERE = Path(__file__).parent
+RELEASED = HERE / "released.txt"
+REMOVED = HERE / "removed.txt"
 
 
-def facts(tree, script):
+def facts(tree):
+    return _printed(tree, "declared") | _printed(tree, "observed")
+
+
+def _printed(tree, script):
     command = [sys.executable, HERE / f"{script}.py"]
     environment = os.environ | {"PYTHONPATH": str(tree)}
     return set(subprocess.check_output(command, cwd=tree, env=environment, text=True).splitlines())

@@ -2,23 +2,21 @@
 
 import inspect
 import re
-from importlib import import_module
 from pathlib import Path
 
 import click
 import varlink
 
-
-def module(*names):
-    """The first of these that the tree has."""
-    return import_module(
-        next(name for name in names if Path(name.replace(".", "/") + ".py").exists())
-    )
-
-
-def optional(name):
-    """None if the tree is of a release before that module. Its facts are then missing."""
-    return import_module(name) if Path(name.replace(".", "/") + ".py").exists() else None
+import raftctl.cli
+import raftd.cli
+from raftd import client, errors, findings
+from raftd.api.metrics import families
+from raftd.config import etcd, metrics
+from raftd.config import settings as checks
+from raftd.etcd import methods
+from raftd.exit_status import ExitStatus
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.journal import events, levels
 
 
 def commands(command, name):
@@ -43,29 +41,23 @@ def commands(command, name):
 
 
 def settings():
-    checks = module("raftd.config.settings", "raftd.settings")
     for prefix, table in (("", checks.SETTINGS), ("tls.", checks.TLS), ("limits.", checks.LIMITS)):
         yield from (f"setting {prefix}{name}" for name in table)
-    for table in ("etcd", "metrics"):
-        if port := optional(f"raftd.config.{table}"):
-            yield from (f"setting {table}.{name}" for name in port.CHECKS)
-    levels = module("raftd.journal.levels", "raftd.logs")
+    yield from (f"setting etcd.{name}" for name in etcd.CHECKS)
+    yield from (f"setting metrics.{name}" for name in metrics.CHECKS)
     yield from (f"log level {name}" for name in levels.LEVELS)
-    for name in (*levels.MODULES, *getattr(levels, "EARLIER_MODULES", ())):
+    for name in (*levels.MODULES, *levels.EARLIER_MODULES):
         levels.parse(f"{name}=debug")
         yield f"log module {name}"
 
 
 def system():
-    for program, statuses in (
-        ("raftd", module("raftd.exit_status").ExitStatus),
-        ("raftctl", module("raftd.ha.base.exit_codes", "raftctl.exit_codes").ExitCode),
-    ):
+    for program, statuses in (("raftd", ExitStatus), ("raftctl", ExitCode)):
         yield from (f"status {program} {each.value} {each.name}" for each in statuses)
         for file in Path(program).rglob("*.py"):
             for name in re.findall(r'"(RAFT(?:D|CTL)?_[A-Z_]+)"', file.read_text()):
                 yield f"variable {name}"
-    for event, number in module("raftd.journal.events", "raftd.journal").MESSAGE_IDS.items():
+    for event, number in events.MESSAGE_IDS.items():
         yield f"journal {event} {number}"
     for file in Path("debian").iterdir():  # named as dh_installsystemd(1) expects
         if unit := re.fullmatch(r"raftd(@?)(?:\.(.+))?\.(service|timer|target|socket)", file.name):
@@ -74,15 +66,12 @@ def system():
 
 def names():
     """What alerts, scripts and etcd's clients look for."""
-    if findings := optional("raftd.findings"):
-        yield from (f"finding {code}" for code in findings.CODES)
-        yield from (f"failure {code}" for code in import_module("raftd.errors").Code)
-    if families := optional("raftd.api.metrics.families"):
-        yield from (f"metric raftd_{name}" for name in families.HELP)
-    if methods := optional("raftd.etcd.methods"):
-        for each in methods.METHODS:
-            yield f"etcd {methods.grpc_path(each)}"
-            yield from (f"etcd /v3/{path}" for path in each.paths.split())
+    yield from (f"finding {code}" for code in findings.CODES)
+    yield from (f"failure {code}" for code in errors.Code)
+    yield from (f"metric raftd_{name}" for name in families.HELP)
+    for method in methods.METHODS:
+        yield f"etcd {methods.grpc_path(method)}"
+        yield from (f"etcd /v3/{path}" for path in method.paths.split())
 
 
 def interfaces():
@@ -117,9 +106,6 @@ def fields(interface, kind, name, *, is_input=False):
 
 
 def library():
-    if not Path("raftd/client").is_dir():
-        return
-    client = import_module("raftd.client")
     for word in client.__all__:
         name, thing = f"python {word}", getattr(client, word)
         yield name
@@ -165,6 +151,6 @@ def parameters(function, name):
 
 
 if __name__ == "__main__":
-    print(*commands(import_module("raftd.cli").cli, "command raftd"), sep="\n")
-    print(*commands(import_module("raftctl.cli").root, "command raftctl"), sep="\n")
+    print(*commands(raftd.cli.cli, "command raftd"), sep="\n")
+    print(*commands(raftctl.cli.root, "command raftctl"), sep="\n")
     print(*settings(), *system(), *names(), *interfaces(), *library(), sep="\n")

@@ -1,5 +1,5 @@
 """Runs a node of the tree in the working directory, and prints the exit status and the JSON fields
-of commands, one fact on each line. A command that the tree does not have gives no facts."""
+of commands, one fact on each line. A usage error gives no facts."""
 
 import io
 import json
@@ -12,12 +12,14 @@ import sys
 import tempfile
 import time
 from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdout
-from importlib import import_module
 from pathlib import Path
 
 from click.testing import CliRunner
 
 from raftctl.cli import main
+from raftd.cli import cli
+from raftd.client import Client
+from raftd.config import places
 
 STORE = """
 kv put a 1; kv put --base64 /w== /w==; kv put b 1; kv cas a --expect 1 2; kv cas a --expect 7 8
@@ -133,14 +135,15 @@ def whole(call):
 
 
 def metrics(output):
-    """Return all metrics, or nothing if the tree has none.
+    """Return all metrics.
 
     A node leaves out those about the store if it needs more than a second, as in a stall."""
     for _ in range(30):
         status, text = raftctl("metrics", output)
-        if status != 0 or b"raftd_leases" in text:
+        assert status == 0
+        if b"raftd_leases" in text:
             break
-    return text.decode() if status == 0 else ""
+    return text.decode()
 
 
 def report_metrics():
@@ -159,7 +162,7 @@ def hosts():
     run(OBSERVING)
     with process("raftctl --timeout 30 -o json kv watch a --from 1") as watch:
         report("raftctl kv watch", watch.stdout.readline())
-    with import_module("raftd.client").Client(timeout=30) as client, client.lease(600) as lease:
+    with Client(timeout=30) as client, client.lease(600) as lease:
         token = client.put(f"held/{lease.id:x}", "process", lease=lease).revision
         client.put(f"raftd/units/app.service/{lease.id:x}", "runs", lease=lease)
         whole("raftctl --timeout 30 lock --wait 0 held -- true")
@@ -185,8 +188,7 @@ def address(stack):
 
 def raftd(call, *words, text=""):
     """Returns its JSON. The configuration files are in the working directory."""
-    import_module("raftd.config.places").configuration_directory = Path.cwd
-    cli = import_module("raftd.cli").cli
+    places.configuration_directory = Path.cwd
     done = CliRunner().invoke(cli, [*call.split(), "-o", "json", *words], input=text)
     print(f"run raftd {call} -> status {done.exit_code}")
     answer = json.loads(done.stdout)
@@ -194,7 +196,7 @@ def raftd(call, *words, text=""):
     return answer
 
 
-def tokens(stack, has_passwords):
+def tokens(stack):
     """A second cluster, whose members have their own keys."""
     top = Path.cwd()
     own, second, third, etcd = (address(stack).removeprefix("tcp://") for _ in range(4))
@@ -209,8 +211,7 @@ def tokens(stack, has_passwords):
             assert node.poll() is None
             time.sleep(0.1)
         raftd("join", text=json.loads(raftctl("members token node2")[1])["token"])
-        if has_passwords:
-            run(PASSWORDS)
+        run(PASSWORDS)
         run(TOKENS, other=third)
 
 
@@ -225,9 +226,6 @@ def with_systemctl():
 
 
 def observe(stack):
-    has_locks = any(Path("raftctl/commands").rglob("lock.py"))
-    has_tokens = Path("raftd/setup/join.py").exists()
-    has_passwords = any(Path("raftd/api").rglob("logins.py"))
     top = stack.enter_context(tempfile.TemporaryDirectory(prefix="raftd-test-"))
     os.chdir(top)
     os.environ["RAFTD_SOCKET"] = f"{top}/socket"
@@ -242,14 +240,12 @@ def observe(stack):
             assert node.poll() is None
             time.sleep(0.1)
         run(STORE, revision=json.loads(first[1])["revision"], other=other)
-        if has_locks:
-            hosts()
+        hosts()
         run(LAST, other=other)
         raftctl("drain --force --timeout 1")  # waits in vain for a successor, but only once
         run("drain --force; drain --strict --timeout 1")
     whole("raftd inspect data --json")
-    if has_tokens:
-        tokens(stack, has_passwords)
+    tokens(stack)
 
 
 if __name__ == "__main__":

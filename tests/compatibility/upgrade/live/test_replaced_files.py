@@ -20,7 +20,6 @@ from tests.compatibility.upgrade.releases import (
     source,
 )
 from tests.compatibility.upgrade.scenarios import cluster_of
-from tests.support.paths import REPOSITORY
 
 SYSTEMCTL = "#!/bin/sh\necho Id=raftd@node1.service; echo ActiveState=inactive\n"
 WAITING_COMMANDS = (
@@ -38,8 +37,6 @@ def install(release, library):
     for package in ("raftd", "raftctl"):
         ignored = shutil.ignore_patterns("__pycache__")
         shutil.copytree(source(release) / package, library / package, ignore=ignored)
-    if release == CURRENT:
-        shutil.copytree(REPOSITORY / "packaging/compat", library, dirs_exist_ok=True)
     return library
 
 
