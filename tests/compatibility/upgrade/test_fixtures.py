@@ -37,7 +37,7 @@ from tests.compatibility.upgrade.scenarios import SCENARIOS
 from tests.compatibility.upgrade.stored import content, keys_in, unpack, upgraded
 
 NEEDS_TLS = {name for name in SCENARIOS if name.endswith("-joined")}
-"""live/test_release_0_2_0.py runs these nodes."""
+"""live/test_joined_fixtures.py runs these nodes."""
 
 
 def case(name, *more):

@@ -1,4 +1,4 @@
-"""A program for the modules of 0.2.0 or later. It reads the messages that tap/ has copied to
+"""A program for the modules of the previous release. It reads the messages that tap/ has copied to
 `sent`, with all that is nested in them, and prints their kinds. It fails at one that it does not
 understand."""
 
@@ -6,16 +6,13 @@ from pathlib import Path
 
 import msgspec
 
-from raftd.node.admin.reports import NodeReport
-from raftd.node.events import event
+from raftd.node.admin.reports import ChangeReport, NodeReport
+from raftd.node.events.event import RecordedEvent
 from raftd.raft.log import EntryType
-from raftd.reports import ChangeReport
 from raftd.state_machine import features
 from raftd.state_machine.kv import commands
 from raftd.state_machine.state_machine import decode_command
 from raftd.wire import codec, joining, record
-
-Event = getattr(event, "Event", None) or event.RecordedEvent  # 0.4.0 renamed it
 
 
 def read_nested(message):
@@ -30,7 +27,7 @@ def read_nested(message):
             for each in message.commands:
                 commands.decode_command(decode_command(each).body)
         case "ReportResponse" if message.events:
-            msgspec.msgpack.decode(message.events, type=tuple[Event, ...])
+            msgspec.msgpack.decode(message.events, type=tuple[RecordedEvent, ...])
         case "ReportResponse" if message.report:  # only newer nodes ask for anything else
             msgspec.msgpack.decode(message.report, type=NodeReport)
         case "MembersResponse":

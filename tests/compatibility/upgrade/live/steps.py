@@ -1,11 +1,11 @@
-"""Steps that the tests of several releases share."""
+"""Steps that several tests share."""
 
 from contextlib import contextmanager
 from random import Random
 
 from tests.compatibility.upgrade import site
 from tests.compatibility.upgrade.elections import despite_elections
-from tests.compatibility.upgrade.releases import NOT_NOW, install, raftctl, run
+from tests.compatibility.upgrade.releases import CURRENT, NOT_NOW, install, raftctl, run
 from tests.compatibility.upgrade.scenarios import cluster_of, write
 from tests.raftd.etcd.clients import url_of
 from tests.support.daemons.cluster import free_port
@@ -27,6 +27,14 @@ def encrypted(release):
 def restart(cluster, node, release):
     node.stop()
     install(release, node)
+    cluster.start()
+
+
+def upgrade_offline(cluster):
+    """Stop all nodes, and then start them with the current release."""
+    for node in cluster.running:
+        node.stop()
+    install(CURRENT, *cluster)
     cluster.start()
 
 

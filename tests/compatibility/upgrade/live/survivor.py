@@ -1,4 +1,4 @@
-"""A program for any release: `survivor.py MODULES LIBRARY NEW`.
+"""A program for the previous release: `survivor.py MODULES LIBRARY NEW`.
 
 It imports MODULES from the directory LIBRARY, and replaces that directory with NEW, as an upgrade
 does. It then does everything with the files that a running process could still do: it executes each
@@ -27,26 +27,6 @@ def late_imports(module):
                     yield ast.unparse(node)
 
 
-def use(imported):
-    """Call what was imported, with arguments that change nothing."""
-    if "main" in imported:
-        assert imported["main"](["remove", "no address"]) == 0
-    if "problem_with" in imported:
-        assert isinstance(imported["problem_with"]("192.0.2.10/24/none"), str)
-    if toml_file := imported.get("toml_file"):
-        Path("app.toml").write_text("fence = true")
-        assert toml_file.decode(toml_file.read("app.toml")) == {"fence": True}
-    if "services" in imported:
-        what, _ = imported["services"].finding("node1")
-        assert "raftd@node1 is stopped" in what
-    if "Keys" in imported:
-        assert imported["Keys"](b"app/", limit=1).next_call().method.endswith("Range")
-    if "child" in imported:
-        assert imported["child"].run(["sh", "-c", "exit 3"]) == 3
-    if "lock_memory" in imported:
-        assert isinstance(imported["lock_memory"](), str)
-
-
 entry_points, library, new = sys.argv[1:]
 sys.path.insert(0, library)
 for entry_point in entry_points.split():
@@ -61,9 +41,6 @@ invalidate_caches()
 
 found = {}
 exec("\n".join(sorted(statements)), {}, found)
-use(found)
-for module in loaded:  # An agent calls these methods when it rediscovers its set.
-    for method in ("unregistered_agents", "runs_earlier_release"):
-        if hasattr(getattr(module, "Files", None), method):
-            assert not getattr(module.Files("app.service", str(Path.cwd())), method)()
+if "lock_memory" in found:
+    assert isinstance(found["lock_memory"](), str)
 print(*found)

@@ -1,4 +1,4 @@
-"""An upgraded leader frees the deleted values that 0.5.0 has kept, also on nodes of 0.5.0."""
+"""An upgraded cluster frees the deleted values that 0.5.0 has kept."""
 
 import sqlite3
 from contextlib import closing
@@ -7,7 +7,8 @@ import pytest
 
 from raftd.state_machine.content_hash import content_hash
 from raftd.state_machine.kv.schema import TABLES
-from tests.compatibility.upgrade.releases import CURRENT, V0_5_0, install, raftctl
+from tests.compatibility.upgrade.live.steps import upgrade_offline
+from tests.compatibility.upgrade.releases import CURRENT, V0_5_0, raftctl
 from tests.compatibility.upgrade.scenarios import cluster_of
 from tests.support.waiting import wait_until
 from tests.system.filling import fill
@@ -29,11 +30,7 @@ def test_all_nodes_free_the_same_values():
         raftctl(V0_5_0, node, "kv delete --prefix big/")
         wait_until(lambda: "trim" in raftctl(V0_5_0, node, "log tail"), "0.5.0 has trimmed")
         assert measure(node)[0] > 12e6
-        node.stop()
-        install(CURRENT, node)
-        node.start()
-        cluster.wait_until_converged()
-        raftctl(CURRENT, node, f"leader transfer {node.name}")
+        upgrade_offline(cluster)
         wait_until(lambda: all(measure(each)[0] < 1e6 for each in cluster), "the values are gone")
         assert len({measure(each) for each in cluster}) == 1
         for each in cluster:

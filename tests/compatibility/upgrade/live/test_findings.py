@@ -1,53 +1,63 @@
-"""Findings in a cluster of two releases, with the raftctl of each."""
+"""Findings and mutes in a mixed cluster, with the raftctl of each release."""
 
 import json
-import subprocess
 
-from tests.compatibility.upgrade import history
-from tests.compatibility.upgrade.releases import CURRENT, V0_1_0B, V0_5_0, install, python
+from tests.compatibility.upgrade import history, maintenance
+from tests.compatibility.upgrade.history import PREVIOUS
+from tests.compatibility.upgrade.live.steps import restart
+from tests.compatibility.upgrade.releases import CURRENT, attempt, install, raftctl
 from tests.compatibility.upgrade.scenarios import cluster_of
 from tests.support.waiting import wait_until
 
 
-def raftctl(release, node, *words):
-    command = python(release, node, "-m", "raftctl", "-o", "json", *words)
-    return subprocess.run(**command, capture_output=True, check=False).stdout
+def findings(release, node):
+    doctor = attempt(release, node, "-m", "raftctl", "-o", "json", "doctor")
+    return json.loads(doctor.stdout)["findings"]
 
 
-def codes(node):
-    return {each["code"] for each in json.loads(raftctl(CURRENT, node, "doctor"))["findings"]}
+def wait_for_codes(codes, *nodes):
+    """Wait until the raftctl of each release reports these findings on each node."""
+
+    def are_reported():
+        return all(
+            codes <= {finding["code"] for finding in findings(release, node)}
+            for release in (PREVIOUS, CURRENT)
+            for node in nodes
+        )
+
+    wait_until(are_reported, f"both releases report {codes}")
 
 
-def test_findings_cover_the_nodes_and_jobs_of_0_1_0b():
-    history.require(V0_1_0B)
+def test_both_releases_report_the_faults_of_a_mixed_cluster():
+    history.require(PREVIOUS)
     with cluster_of(CURRENT, 3) as cluster:
         new, old, third = cluster
-        install(V0_1_0B, old)
+        install(PREVIOUS, old)
         cluster.start().wait_until_writable(old)
-        raftctl(V0_1_0B, old, "once", "report", "--every", "20h", "--", "false")
-        wait_until(lambda: codes(new) >= {"versions-mixed", "job-failed"}, "both are found")
-        wait_until(
-            lambda: json.loads(raftctl(V0_1_0B, new, "status", "--check"))["state"] == "ok",
-            "the old raftctl finds no fault",
-        )
+        attempt(PREVIOUS, old, "-m", "raftctl", "once", "report", "--every", "20h", "--", "false")
+        wait_for_codes({"versions-mixed", "job-failed"}, new, old)
         third.kill()
-        wait_until(lambda: codes(old) == {"member-down"}, "an old node's status is used")
+        wait_for_codes({"member-down"}, new, old)
 
 
-def test_0_5_ignores_mutes():
-    def state(release, node):
-        return json.loads(raftctl(release, node, "doctor"))["state"]
+def wait_for_mixed_versions(release, node, *, muted):
+    def is_reported():
+        mixed = [item for item in findings(release, node) if item["code"] == "versions-mixed"]
+        return mixed and mixed[0]["muted"] == muted
 
-    def mute_everything():
-        for code in codes(new):
-            raftctl(CURRENT, old, "mute", code)
-        return state(CURRENT, new) == "ok"
+    wait_until(is_reported, f"{node.name} reports versions-mixed with muted={muted}")
 
-    history.require(V0_5_0)
-    with cluster_of(CURRENT, 3) as cluster:
+
+def test_each_release_applies_and_removes_the_mutes_of_the_other():
+    with cluster_of(PREVIOUS, 3).start() as cluster:
         new, old, _ = cluster
-        install(V0_5_0, old)
-        cluster.start().wait_until_writable(old)
-        wait_until(mute_everything, "the warnings are muted")
-        wait_until(lambda: state(V0_5_0, new) == state(CURRENT, old) == "warning", "both warn")
-        wait_until(lambda: "ignores mutes" in raftctl(CURRENT, old, "mute", "disk-low"), "a note")
+        maintenance.add_mutes(PREVIOUS, old)
+        restart(cluster, new, CURRENT)
+        wait_for_mixed_versions(CURRENT, new, muted=True)
+        raftctl(CURRENT, new, "unmute versions-mixed")
+        wait_for_mixed_versions(PREVIOUS, old, muted=False)
+
+        raftctl(CURRENT, new, "mute versions-mixed --for 1h")
+        wait_for_mixed_versions(PREVIOUS, old, muted=True)
+        raftctl(PREVIOUS, old, "unmute versions-mixed")
+        wait_for_mixed_versions(CURRENT, new, muted=False)

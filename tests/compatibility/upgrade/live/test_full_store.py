@@ -1,17 +1,18 @@
-"""The reserve of disk space in a cluster with a member of 0.6.0, which knows nothing of it."""
+"""The reserve of disk space in a cluster with a member of the previous release."""
 
 import pytest
 
-from tests.compatibility.upgrade.releases import CURRENT, V0_6_0, install, raftctl
+from tests.compatibility.upgrade.history import PREVIOUS
+from tests.compatibility.upgrade.releases import CURRENT, install, raftctl
 from tests.compatibility.upgrade.scenarios import cluster_of
 from tests.system.full_store import put_until_refused, use_small_disks
 
 
 @pytest.mark.parametrize("old_node_leads", [False, True])
-def test_puts_are_refused_and_deletes_work_beside_0_6_0(old_node_leads):
+def test_puts_are_refused_and_deletes_work_in_a_mixed_cluster(old_node_leads):
     with cluster_of(CURRENT, 3) as cluster:
         new, old, _ = cluster
-        install(V0_6_0, old)
+        install(PREVIOUS, old)
         use_small_disks(cluster)
         leader, follower = (old, new) if old_node_leads else (new, old)
         if cluster.start().wait_for_leader() is not leader:
@@ -21,6 +22,6 @@ def test_puts_are_refused_and_deletes_work_beside_0_6_0(old_node_leads):
         assert error.name == "Refused"
         assert "database space exceeded" in error.parameters["reason"]
         assert "store-full" in {finding["code"] for finding in old.status()["findings"]}
-        raftctl(V0_6_0, old, "kv delete --prefix junk/")
+        raftctl(PREVIOUS, old, "kv delete --prefix junk/")
         with follower.client() as client:
             assert not client.items("junk/")

@@ -1,72 +1,59 @@
-"""Upgrades with what 0.3.0 introduced: passwords and their tokens, preferences and fencing."""
+"""Agents and watchdog daemons of this release and of the previous one manage the same set."""
 
 import json
 
-from tests.compatibility.upgrade import passwords, site
+from tests.compatibility.upgrade import site
 from tests.compatibility.upgrade.agents import TTL_S, Agents
 from tests.compatibility.upgrade.elections import despite_elections
 from tests.compatibility.upgrade.fencing import Fencing, now
 from tests.compatibility.upgrade.history import PREVIOUS
 from tests.compatibility.upgrade.live.checks import wait_until_equal
-from tests.compatibility.upgrade.live.steps import lead_and_serve, restart, transfer_leadership
+from tests.compatibility.upgrade.live.steps import lead_and_serve, restart
 from tests.compatibility.upgrade.releases import (
     CURRENT,
     NOT_NOW,
-    V0_3_0,
-    attempt,
     raftctl,
 )
-from tests.compatibility.upgrade.scenarios import cluster_of, wait_for_level
+from tests.compatibility.upgrade.scenarios import cluster_of
 from tests.support.waiting import wait_until
 from tests.system.loopback import needs_namespaces
 
 
-def test_passwords_and_tokens_work_during_and_after_the_upgrade():
-    with cluster_of(PREVIOUS, 3, etcd={"allow_no_certificate": True}) as cluster:
+@needs_namespaces
+def test_old_agents_and_a_hold_outlive_the_upgrade():
+    with cluster_of(PREVIOUS, 3) as cluster:
         site.form(PREVIOUS, cluster)
         site.admit_client(PREVIOUS, cluster)
         first, second, third = cluster
-        wait_for_level(PREVIOUS, first)
-        tokens = [passwords.admit(PREVIOUS, first)]
-
-        def check_tokens():
-            for node in cluster:
-                for token in tokens:
-                    passwords.check_token(node, token)
-
+        agents = cluster.belongings.enter_context(Agents(cluster))
+        agents.start_all(PREVIOUS)
+        raftctl(PREVIOUS, second, "units hold app")
         for node in cluster:
-            restart(cluster, node, CURRENT)  # Now it knows the tokens only from the store.
-            check_tokens()
-            transfer_leadership(PREVIOUS, node)
-            tokens.append(passwords.log_in(node))
-            check_tokens()
+            restart(cluster, node, CURRENT)
         wait_until_equal(cluster)
-        tokens.append(passwords.log_in(second))
-        check_tokens()
-        lead_and_serve(PREVIOUS, cluster, first)
+        lead_and_serve(PREVIOUS, cluster, third)
 
-        with passwords.client(third) as stranger:
-            outcome = stranger.outcome("Authenticate", name=passwords.NAME, password="another")
-            assert outcome == passwords.WRONG_PASSWORD
-        raftctl(PREVIOUS, first, f"clients add {passwords.NAME} --password", text="another")
-        with passwords.client(first, tokens[0]) as login:
-            wait_until(
-                lambda: login.outcome("Range", key=b"/login/first") == passwords.INVALID_TOKEN,
-                "the new password revokes the token of the previous release",
-            )
+        agents.start(CURRENT, first)  # it takes the hold over
+        raftctl(CURRENT, second, "units resume app")
+        agents.wait_for(PREVIOUS, node1="runs", node2="waits", node3="waits")
+        assert agents.changes == ["start node1"]
 
-
-def test_a_mixed_cluster_lists_the_members_that_still_admit_a_removed_client():
-    with cluster_of(V0_3_0, 3).start() as cluster:
-        first, _, third = cluster
-        restart(cluster, first, CURRENT)
-        raftctl(CURRENT, first, "clients add app --all", repeat_on=NOT_NOW)
-        third.stop()
-        cluster.wait_until_writable(first)
-        removal = attempt(CURRENT, first, "-m", "raftctl", "-o", "json", "clients", "remove", "app")
-        (warning,) = json.loads(removal.stdout)["warnings"]
-        assert "node3. Until they apply it" in warning
-        assert warning in removal.stderr
+        raftctl(CURRENT, first, "units move app node2")  # from a new agent to an old one
+        agents.wait_for(CURRENT, node1="waits", node2="runs", node3="waits")
+        raftctl(CURRENT, first, "units hold app")
+        raftctl(CURRENT, first, "units resume app")
+        agents.wait_for(PREVIOUS, node1="waits", node2="runs", node3="waits")
+        raftctl(PREVIOUS, third, "units move app node1")
+        agents.wait_for(CURRENT, node1="runs", node2="waits", node3="waits")
+        raftctl(CURRENT, third, "units move app node3")
+        agents.wait_for(CURRENT, node1="waits", node2="waits", node3="runs")
+        agents.start(CURRENT, third)  # it takes the running service over
+        raftctl(PREVIOUS, first, "units hold app")
+        agents.wait_for(PREVIOUS, node3="is held")
+        assert agents.changes == [
+            *("start node1", "stop node1", "start node2", "stop node2"),
+            *("start node1", "stop node1", "start node3"),
+        ]
 
 
 def records(node, prefix):

@@ -1,4 +1,4 @@
-"""Upgrades with what 0.4.0 introduced: sessions that the voters renew directly."""
+"""Leases survive a rolling upgrade from the previous release."""
 
 import os
 import subprocess

@@ -1,16 +1,13 @@
-"""Upgrades with what 0.2.0 introduced: tokens, clients with rights, etcd's leases and holds."""
+"""Runs the fixtures of clusters that have joined with tokens. Their nodes need real TLS."""
 
 import shutil
 
 import pytest
 
 from raftd.workloads.keys import ETCD_EXPORTED
-from tests.compatibility.upgrade import site
 from tests.compatibility.upgrade.agents import Agents
 from tests.compatibility.upgrade.elections import despite_elections
-from tests.compatibility.upgrade.history import PREVIOUS
 from tests.compatibility.upgrade.live.checks import wait_until_equal
-from tests.compatibility.upgrade.live.steps import lead_and_serve, restart
 from tests.compatibility.upgrade.releases import (
     CURRENT,
     V0_2_0,
@@ -28,43 +25,6 @@ from tests.compatibility.upgrade.stored import unpack
 from tests.raftd.etcd.clients import url_of
 from tests.support.waiting import wait_until
 from tests.system.loopback import needs_namespaces, own_loopback
-
-
-@needs_namespaces
-def test_old_agents_and_a_hold_outlive_the_upgrade():
-    with cluster_of(PREVIOUS, 3) as cluster:
-        site.form(PREVIOUS, cluster)
-        site.admit_client(PREVIOUS, cluster)
-        first, second, third = cluster
-        agents = cluster.belongings.enter_context(Agents(cluster))
-        agents.start_all(PREVIOUS)
-        raftctl(PREVIOUS, second, "units hold app")
-        for node in cluster:
-            restart(cluster, node, CURRENT)
-        wait_until_equal(cluster)
-        lead_and_serve(PREVIOUS, cluster, third)
-
-        agents.start(CURRENT, first)  # it takes the hold over
-        raftctl(CURRENT, second, "units resume app")
-        agents.wait_for(PREVIOUS, node1="runs", node2="waits", node3="waits")
-        assert agents.changes == ["start node1"]
-
-        raftctl(CURRENT, first, "units move app node2")  # from a new agent to an old one
-        agents.wait_for(CURRENT, node1="waits", node2="runs", node3="waits")
-        raftctl(CURRENT, first, "units hold app")
-        raftctl(CURRENT, first, "units resume app")
-        agents.wait_for(PREVIOUS, node1="waits", node2="runs", node3="waits")
-        raftctl(PREVIOUS, third, "units move app node1")
-        agents.wait_for(CURRENT, node1="runs", node2="waits", node3="waits")
-        raftctl(CURRENT, third, "units move app node3")
-        agents.wait_for(CURRENT, node1="waits", node2="waits", node3="runs")
-        agents.start(CURRENT, third)  # it takes the running service over
-        raftctl(PREVIOUS, first, "units hold app")
-        agents.wait_for(PREVIOUS, node3="is held")
-        assert agents.changes == [
-            *("start node1", "stop node1", "start node2", "stop node2"),
-            *("start node1", "stop node1", "start node3"),
-        ]
 
 
 def end_sessions(node):
