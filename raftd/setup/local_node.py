@@ -24,6 +24,7 @@ from raftd.config import join, places, say
 from raftd.config.config import Config, ConfigError, from_settings
 from raftd.exit_status import ExitStatus
 from raftd.ha.base import programs
+from raftd.ha.systemd import properties
 from raftd.node.keys.keyring import Keyring, KeyStore
 from raftd.setup import hosts, new_file
 from raftd.storage.directory import Directory, NodeDocument, node_in
@@ -149,30 +150,35 @@ class NodeUnit:
         return (
             self._file.parent == Path("/etc/raftd")
             and Path("/run/systemd/system").is_dir()  # sd_booted(3)
-            and self._show("LoadState") != "not-found"
+            and self._property("LoadState") != "not-found"
         )
 
     def is_running_or_enabled(self) -> bool:
         return self.exists() and (
-            self._show("ActiveState") not in {"inactive", "failed"}
-            or self._show("UnitFileState") == "enabled"
+            self._property("ActiveState") not in {"inactive", "failed"}
+            or self._property("UnitFileState") == "enabled"
         )
 
-    def run(self, *words: str) -> str:
-        """Run a systemctl command on the unit, and return its output."""
+    def run(self, *words: str) -> None:
+        """Run a systemctl command on the unit."""
         command = ("systemctl", *words, "--quiet", f"{self.name}.service")
-        timeout_s = programs.QUERY_S if words[0] == "show" else programs.JOB_S
+        with self._exit_on_failure(words[0]):
+            programs.run(*command, timeout_s=programs.JOB_S)
+
+    def _property(self, name: str) -> str:
+        with self._exit_on_failure("show"):
+            return properties.value(f"{self.name}.service", name)
+
+    @contextmanager
+    def _exit_on_failure(self, action: str) -> Iterator[None]:
         try:
-            return programs.run(*command, timeout_s=timeout_s).strip()
+            yield
         except programs.ProgramFailed as failure:
             say.fail(
-                f"cannot {words[0]} {self.name}: {failure}\n"
+                f"cannot {action} {self.name}: {failure}\n"
                 f"See `journalctl -u {self.name}`, then run this again",
                 ExitStatus.FAILED,
             )
-
-    def _show(self, name: str) -> str:
-        return self.run("show", "--value", f"--property={name}")
 
 
 @contextmanager

@@ -136,9 +136,9 @@ def test_a_systemctl_that_hangs_or_is_missing_delays_nothing(
 ) -> None:
     monkeypatch.setattr(services, "TIMEOUT_S", 0.01)
     _program(host, "systemctl", "exec sleep 1000")
-    monkeypatch.setattr(services, "_BOOTED", "/")
+    monkeypatch.setattr(services, "_BOOTED", Path("/"))
     assert "cannot query systemd: `systemctl show` did not finish" in raftctl("status").err
-    monkeypatch.setattr(services, "_BOOTED", "/nonexistent")
+    monkeypatch.setattr(services, "_BOOTED", Path("/nonexistent"))
     monkeypatch.setenv("PATH", "/nonexistent")
     assert "set one up with `raftd init`" in raftctl("status").err
 

@@ -19,7 +19,7 @@ class Systemd:
         self.site = hosts
         self.is_broken = False
         monkeypatch.setattr(NodeUnit, "exists", lambda unit: unit._file == self.host.config)
-        monkeypatch.setattr(programs, "run", lambda _, *words, timeout_s: self._run(*words))
+        monkeypatch.setattr(programs, "run", lambda _, *words, **options: self._run(*words))
 
     def single(self, source=REPOSITORY):
         """Return a running single node that has a stored key and a setting of its own."""
@@ -44,9 +44,9 @@ class Systemd:
         if self.is_broken:
             raise programs.ProgramFailed("Failed to connect to bus", 1)
         if command == "show":
-            shown = "active" if self.host.running else "inactive"
+            shown = f"ActiveState={'active' if self.host.running else 'inactive'}"
             if "--property=UnitFileState" in options:
-                shown = "enabled" if self.is_enabled else "disabled"
+                shown = f"UnitFileState={'enabled' if self.is_enabled else 'disabled'}"
         else:
             if command == "restart" and self.host.running:
                 self.host.stop()

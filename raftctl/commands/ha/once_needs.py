@@ -11,6 +11,7 @@ from shlex import quote
 
 from raftd.ha.base.programs import run
 from raftd.ha.local.files import Files
+from raftd.ha.systemd import properties
 from raftd.ha.systemd import unit as units
 from raftd.ha.systemd.unit_set import SetUnit
 
@@ -37,7 +38,7 @@ def why_only_on_holder(service: str) -> str | None:
         return None
     if _OWN_CONDITION.search(run("systemctl", "cat", "--", service)):
         return None
-    settings = run("systemctl", "show", f"--property={','.join(_USES_PATHS)}", "--", service)
+    settings = "\n".join(properties.show(service, _USES_PATHS).values())
     for elected, members in sets.items():
         if need := _need(job, settings, members):
             return (

@@ -25,6 +25,7 @@ from raftd.ha.disk.devices import ID_PREFIX, check_blank_device, check_device
 from raftd.ha.disk.drbd import HEADER, Drbd, run
 from raftd.ha.disk.store import Store
 from raftd.ha.disk.survey import survey
+from raftd.ha.systemd import properties
 from raftd.workloads import disk_rules as rules
 from raftd.workloads.disks import Disk, Record
 
@@ -184,7 +185,7 @@ def _check_directory(copy: Copy, others: Mapping[str, Disk]) -> None:
     for name, (record, *_) in others.items():
         if copy.node in record.hosts and directory.overlaps(path, record.directory):
             refuse(f"the disk {name} already uses {record.directory}: choose another directory")
-    unit = run("systemctl", "show", "-P", "FragmentPath", "--", copy.mount).strip()
+    unit = properties.value(copy.mount, "FragmentPath")
     if unit and not text_of(unit).startswith(HEADER):
         refuse(
             f"{unit} already defines a mount on {path}: remove that unit or its line in /etc/fstab,"

@@ -20,6 +20,7 @@ from raftd.ha.base.plain_files import DRBD_MAJOR, names_in, text_of
 from raftd.ha.base.programs import run
 from raftd.ha.disk import copy as copies
 from raftd.ha.disk.copy import Copy
+from raftd.ha.systemd import properties
 
 TOP = ""
 """The prefix of the server's files, which tests replace."""
@@ -165,7 +166,7 @@ def finish(copy: Copy) -> None:
     """After a demotion, stop threads that have outlived their unit, because they would skip the
     next grace period. Restart an interrupted server whose unit is still active."""
     if copy.is_marked("nfs-cut") or _serves(copy):
-        if run("systemctl", "show", "-P", "ActiveState", SERVER).strip() in {"inactive", "failed"}:
+        if properties.value(SERVER, "ActiveState") in {"inactive", "failed"}:
             run("rpc.nfsd", "0", timeout_s=10)
         elif copy.is_marked("nfs-cut"):
             with suppress(Failure):  # This must not cancel a stop.

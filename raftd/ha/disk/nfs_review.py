@@ -8,11 +8,11 @@ from pathlib import Path
 
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.plain_files import numbers_in
-from raftd.ha.base.programs import run
 from raftd.ha.disk import nfs
 from raftd.ha.disk.copy import Copy, find
 from raftd.ha.local import settings as unit_settings
 from raftd.ha.local.files import Files
+from raftd.ha.systemd import properties
 from raftd.ha.systemd.unit import disk_of, ip_of
 
 _TRACKER = "nfsdcld.service"
@@ -86,13 +86,9 @@ def _lock_problems(settings: Mapping[str, str], state: str, units: set[str]) -> 
     disks = [find(name) for name in map(disk_of, units) if name]
     if not any(nfs.is_inside(state, each.record.directory) for each in disks if each):
         yield f"nfsdcld keeps its state in {state}, which is not on a replicated disk of the set"
-    if _TRACKER not in units or not {*_show(_TRACKER, "Requires").split()} & units:
+    if _TRACKER not in units or not {*properties.value(_TRACKER, "Requires").split()} & units:
         yield "nfsdcld needs PartOf=nfs-server.service and RequiresMountsFor= for its state"
     # Debian 12 ignores the setting. Debian 13 applies it, and starts the server with nfsdctl.
-    start = _show(nfs.SERVER, "ExecStart")
+    start = properties.value(nfs.SERVER, "ExecStart")
     if not settings.get("nfsd.scope") or not ("unshare" in start or "nfsdctl" in start):
         yield "the server has no shared scope, so clients lose their locks in a failover"
-
-
-def _show(unit: str, name: str) -> str:
-    return run("systemctl", "show", "-P", name, unit)

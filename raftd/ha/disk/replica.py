@@ -26,6 +26,7 @@ from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
 from raftd.ha.local.runner import Runner
 from raftd.ha.local.stopper import Stopper
+from raftd.ha.systemd import properties
 from raftd.ha.systemd.unit import ADDRESS
 from raftd.workloads import disk_rules as rules
 from raftd.workloads import disks
@@ -195,8 +196,7 @@ class Replica:
         """Return whether raftd-disk@ is not running. systemd is asked only to confirm that."""
         if Files("").invocation(self._unit):
             return False
-        state = run("systemctl", "show", "-P", "ActiveState", self._unit).strip()
-        return state in {"inactive", "failed"}
+        return properties.value(self._unit, "ActiveState") in {"inactive", "failed"}
 
     def _must_stop(self) -> bool:
         """Return whether the agent, an administrator or a shutdown is waiting for the disk."""

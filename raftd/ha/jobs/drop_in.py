@@ -14,10 +14,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from raftd.ha.base import programs
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.plain_files import text_of
-from raftd.ha.base.programs import RELOAD_S, run
+from raftd.ha.base.programs import RELOAD_S
+from raftd.ha.systemd import properties
 from raftd.ha.systemd.unit import check_loaded
 
 _PATH = "/etc/systemd/system/{}.d/raftd-once.conf"
@@ -48,7 +50,7 @@ def install(unit: str, words: Sequence[str], *, dry_run: bool) -> Change:
         if not word.isprintable() or {*word} & {*"\"'\\"}:
             message = f"cannot write {word!r} into a unit file: use a path without quotes,"
             raise Failure(f"{message} backslashes and control characters", ExitCode.USAGE)
-    check_loaded(unit, run("systemctl", "show", "-P", "LoadState", unit).strip())
+    check_loaded(unit, properties.value(unit, "LoadState"))
     path = Path(_PATH.format(unit))
     command = shlex.join(words).replace("%", "%%").replace("$", "$$")
     text = _TEXT.format(unit=unit, command=command, not_due=int(ExitCode.NOT_DUE))
@@ -61,7 +63,7 @@ def install(unit: str, words: Sequence[str], *, dry_run: bool) -> Change:
         path.write_text(text)
     except OSError as error:
         raise _cannot("write", path, error) from None
-    run("systemctl", "daemon-reload", timeout_s=RELOAD_S)
+    programs.run("systemctl", "daemon-reload", timeout_s=RELOAD_S)
     return Change(path, changed=True)
 
 
@@ -74,7 +76,7 @@ def _is_in_effect(unit: str, path: Path, text: str) -> bool:
     except OSError as error:
         raise _cannot("read", path, error) from None
     # An earlier command may have been interrupted before it reloaded systemd.
-    return run("systemctl", "show", "-P", "NeedDaemonReload", unit).strip() != "yes"
+    return properties.value(unit, "NeedDaemonReload") != "yes"
 
 
 def uninstall(unit: str, *, dry_run: bool) -> Change:
@@ -91,7 +93,7 @@ def uninstall(unit: str, *, dry_run: bool) -> Change:
     if not dry_run:
         with suppress(OSError):  # the directory contains other files
             path.parent.rmdir()
-        run("systemctl", "daemon-reload", timeout_s=RELOAD_S)
+        programs.run("systemctl", "daemon-reload", timeout_s=RELOAD_S)
     return Change(path, changed=True, job=_job_in(text))
 
 

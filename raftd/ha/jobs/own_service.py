@@ -7,16 +7,16 @@ later starts of the service, including manual ones.
 from __future__ import annotations
 
 import os
-import re
 import time
 from contextlib import suppress
 from typing import NamedTuple
 
 from raftd import job_host
 from raftd.ha.base.plain_files import text_of
-from raftd.ha.base.programs import ProgramFailed, run
+from raftd.ha.base.programs import ProgramFailed
 from raftd.ha.jobs import drop_in, timers
 from raftd.ha.jobs.timers import Firing, Timer
+from raftd.ha.systemd import properties
 from raftd.ha.systemd.unit import unit_names
 
 _PROPERTIES = (
@@ -63,7 +63,7 @@ def cause(every_ms: int) -> Cause:
 def pending_timers(service: str) -> list[str]:
     """Return the timers that will start the service, now or after a boot. Raises ProgramFailed."""
     pending = []
-    for name, timer in _timers(_show(service)).items():
+    for name, timer in _timers(properties.show(service, _PROPERTIES)).items():
         if timer.state in {"waiting", "running"} or timer.is_enabled:
             pending.append(name)
     return pending
@@ -74,17 +74,17 @@ def has_active_timer() -> bool:
     service = _name()
     if service is None:
         return False
-    return any(timer.is_active for timer in _timers(_show(service)).values())
+    return any(timer.is_active for timer in _timers(properties.show(service, _PROPERTIES)).values())
 
 
 def _cause(service: str, every_ms: int) -> Cause:
-    properties = _show(service)
-    active = [timer for timer in _timers(properties).values() if timer.is_active]
+    shown = properties.show(service, _PROPERTIES)
+    active = [timer for timer in _timers(shown).values() if timer.is_active]
     start = Cause(
-        has_timer=bool(active) and _decides_start(properties, every_ms),
+        has_timer=bool(active) and _decides_start(shown, every_ms),
         is_by_timer=any(timer.state == "running" for timer in active),
-        is_restart=properties.get("NRestarts", "0") != "0",
-        recording_service=service if _records_result(service, properties) else "",
+        is_restart=shown["NRestarts"] not in {"", "0"},
+        recording_service=service if _records_result(service, shown) else "",
     )
     if not start.has_timer or start.is_manual:
         return start
@@ -94,28 +94,28 @@ def _cause(service: str, every_ms: int) -> Cause:
     return start
 
 
-def _decides_start(properties: dict[str, str], every_ms: int) -> bool:
+def _decides_start(shown: properties.Properties, every_ms: int) -> bool:
     """Return whether this process is a command of the service, or an early step of its script.
 
     The timer says nothing about other processes, such as the jobs that anacron.service runs."""
-    pids = {properties.get("MainPID"), properties.get("ControlPID")}
-    if properties.get("SubState") == "condition" or str(os.getpid()) in pids:
+    pids = {shown["MainPID"], shown["ControlPID"]}
+    if shown["SubState"] == "condition" or str(os.getpid()) in pids:
         return True
-    began_ms = int(properties.get("InactiveExitTimestampMonotonic") or 0) / 1000
+    began_ms = int(shown["InactiveExitTimestampMonotonic"] or 0) / 1000
     age_ms = time.monotonic() * 1000 - began_ms
     return str(os.getppid()) in pids and age_ms * 10 <= every_ms
 
 
-def _records_result(service: str, properties: dict[str, str]) -> bool:
+def _records_result(service: str, shown: properties.Properties) -> bool:
     """Return whether the service runs `raftctl once --ended` as soon as its work has ended."""
-    if properties.get("RemainAfterExit") == "yes":
+    if shown["RemainAfterExit"] == "yes":
         return False
     is_visible = job_host.is_invoked(service, os.environ["INVOCATION_ID"])
-    return is_visible and " --ended" in properties.get("ExecStopPost", "")
+    return is_visible and " --ended" in shown["ExecStopPost"]
 
 
-def _timers(properties: dict[str, str]) -> dict[str, Timer]:
-    triggers = unit_names(properties.get("TriggeredBy", ""))
+def _timers(shown: properties.Properties) -> dict[str, Timer]:
+    triggers = unit_names(shown["TriggeredBy"])
     return {name: timers.query(name) for name in triggers if name.endswith(".timer")}
 
 
@@ -126,12 +126,3 @@ def _name() -> str | None:
     groups = text_of("/proc/self/cgroup").replace("\n", "/").split("/")
     group = next((group for group in reversed(groups) if group.endswith(".service")), None)
     return group and group.removeprefix("_")  # systemd escapes some names with an underscore.
-
-
-def _show(service: str) -> dict[str, str]:
-    """Return the service's properties. The lines of a property such as ExecStopPost are joined."""
-    output = run("systemctl", "show", f"--property={','.join(_PROPERTIES)}", "--", service)
-    properties: dict[str, str] = {}
-    for name, value in re.findall(r"^(\w+)=(.*)$", output, re.MULTILINE):
-        properties[name] = properties.get(name, "") + value
-    return properties

@@ -16,6 +16,7 @@ from typing import NamedTuple
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from raftd.ha.base.programs import ProgramFailed, run
+from raftd.ha.systemd import properties
 from raftd.quantities import duration_s
 
 _MARGIN_MS = 300_000
@@ -118,22 +119,20 @@ class Timer(NamedTuple):
 
 def query(name: str) -> Timer:
     """Ask systemd about a timer. Raises ProgramFailed."""
-    selection = f"--property={','.join(_PROPERTIES)}"
     environment = os.environ | {"TZ": "UTC"}  # --timestamp=utc does not apply to LastTriggerUSec.
-    output = run("systemctl", "show", selection, "--", name, environment=environment)
-    properties = dict(re.findall(r"^(\w+)=(.*)$", output, re.MULTILINE))
+    shown = properties.show(name, _PROPERTIES, environment=environment)
     delay_s = 0.0
     for setting in _DELAYS:
         with suppress(ValueError):  # "infinity"
-            delay_s += duration_s(properties.get(setting, "0"))
+            delay_s += duration_s(shown[setting] or "0")
     return Timer(
-        state=properties.get("SubState", ""),
-        is_enabled=properties.get("UnitFileState") == "enabled",
-        schedule=Schedule(tuple(re.findall(r"OnCalendar=(.+?) ; ", output))),
-        is_monotonic=bool(properties.get("TimersMonotonic")),
+        state=shown["SubState"],
+        is_enabled=shown["UnitFileState"] == "enabled",
+        schedule=Schedule(tuple(re.findall(r"OnCalendar=(.+?) ; ", shown["TimersCalendar"]))),
+        is_monotonic=bool(shown["TimersMonotonic"]),
         delay_ms=round(delay_s * 1000),
-        activated_ms=_utc_ms(properties.get("InactiveExitTimestamp", "")) or 0,
-        fired_ms=_utc_ms(properties.get("LastTriggerUSec", "")) or 0,
+        activated_ms=_utc_ms(shown["InactiveExitTimestamp"]) or 0,
+        fired_ms=_utc_ms(shown["LastTriggerUSec"]) or 0,
     )
 
 

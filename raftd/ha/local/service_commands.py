@@ -8,6 +8,8 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import NamedTuple
 
+from raftd.ha.systemd import properties
+
 _COMMAND = re.compile(
     r"^ExecStart(?:Pre)?=\{ path=(.+?) ; argv\[\]=((?s:.*?)) ; ignore_errors=(yes|no) ;",
     re.MULTILINE,
@@ -38,24 +40,23 @@ class ServiceCommand(NamedTuple):
 def show(service: str) -> tuple[str, ...]:
     """Return the systemctl arguments that print a service's commands. Each service needs its own
     call, because a command line can look like the end of a unit's output."""
-    names = ",".join(("Id", "ExecStartPre", "ExecStart", *_OTHER_FILES))
-    return ("show", f"--property={names}", "--", service)
+    return properties.arguments([service], ("Id", "ExecStartPre", "ExecStart", *_OTHER_FILES))
 
 
-def parse(properties: str) -> list[ServiceCommand]:
+def parse(shown: str) -> list[ServiceCommand]:
     """Parse the output of `show`."""
     return [
         ServiceCommand(path, line, may_fail=ignore_errors == "yes")
-        for path, line, ignore_errors in _COMMAND.findall(properties)
+        for path, line, ignore_errors in _COMMAND.findall(shown)
     ]
 
 
-def required_programs(properties: str) -> list[str]:
+def required_programs(shown: str) -> list[str]:
     """Return the programs that must exist on this host for a service to start."""
     # systemd prints a property that is not set as NAME=, without a value.
-    if re.search(rf"^({'|'.join(_OTHER_FILES)})=.", properties, re.MULTILINE):
+    if re.search(rf"^({'|'.join(_OTHER_FILES)})=.", shown, re.MULTILINE):
         return []
-    return [command.path for command in parse(properties) if not command.may_fail]
+    return [command.path for command in parse(shown) if not command.may_fail]
 
 
 def local_programs(commands: Iterable[ServiceCommand]) -> list[str]:

@@ -19,6 +19,7 @@ from raftd.ha.provision.own_files import OwnFiles
 from raftd.ha.provision.plan import Plan, agent_unit
 from raftd.ha.provision.safety import Safety
 from raftd.ha.provision.trials import is_up
+from raftd.ha.systemd import properties
 from raftd.ha.systemd.storage import find_storage
 from raftd.ha.systemd.unit import query
 from raftd.ha.systemd.unit_set import Graph, lock_names, mount_users
@@ -44,7 +45,7 @@ def systemctl(*words: str) -> None:
 def current_graph(name: str, *, may_reload: bool) -> Graph:
     """Return this host's units. With `may_reload`, first reload systemd if the files of the unit
     `name` have changed, because edits that are loaded later would escape the validation."""
-    if may_reload and "yes" in run("systemctl", "show", "-P", "NeedDaemonReload", "--", name):
+    if may_reload and properties.value(name, "NeedDaemonReload") == "yes":
         systemctl("daemon-reload")
     return Graph(query, Files(name).hints())
 
@@ -147,7 +148,7 @@ def _start_agent(agent: str) -> None:
     try:
         systemctl("start", "--", agent)
     except ProgramFailed as error:
-        reason = run("systemctl", "show", "-P", "StatusText", "--", agent).strip()
+        reason = properties.value(agent, "StatusText")
         raise Failure(f"cannot start {agent}: {reason or error}") from None
 
 

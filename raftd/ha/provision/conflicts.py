@@ -21,7 +21,6 @@ from raftd.ha.agent.queue import Queue
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.base.margins import Margins
-from raftd.ha.base.programs import run
 from raftd.ha.cluster import survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.session import Session
@@ -29,6 +28,7 @@ from raftd.ha.local.command import Command
 from raftd.ha.local.files import Files
 from raftd.ha.provision.plan import Membership, Plan, agent_unit, check_overlap
 from raftd.ha.provision.request import wanted_by
+from raftd.ha.systemd import properties
 from raftd.ha.systemd.unit import ADDRESS, ip_of, unescaped
 from raftd.ha.systemd.unit_set import disks_in, lock_names, other_locks
 from raftd.workloads import agents, disk_users
@@ -168,8 +168,8 @@ def _check_node_choice(name: str) -> None:
 
     The agent has neither this command's options nor its environment. If the agent's service sets
     the variable or has an environment file, the administrator is assumed to have chosen a node."""
-    environment = run("systemctl", "show", "-pEnvironment,EnvironmentFiles", "--", agent_unit(name))
-    if discovery.VARIABLE in environment or "EnvironmentFiles=/" in environment:
+    agent = properties.show(agent_unit(name), ("Environment", "EnvironmentFiles"))
+    if discovery.VARIABLE in agent["Environment"] or agent["EnvironmentFiles"]:
         return
 
     def choose_as_agent() -> None:

@@ -11,8 +11,8 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from raftd.boot_id import read_boot_id
@@ -21,6 +21,7 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.programs import ProgramFailed
 from raftd.ha.local.files import Files
+from raftd.ha.systemd import properties
 from raftd.ha.systemd import unit as systemd_unit
 from raftd.ha.systemd.unit import Unit
 
@@ -30,6 +31,7 @@ _NEEDS_REBOOT = Path("/run/reboot-required")
 _LOCK = Path("/run/raftd-reboot.lock")
 _PACKAGES = Path("/var/lib/dpkg/lock-frontend")
 _LOGIND = ("org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager")
+_BUSY = "--state=activating,running,deactivating"
 _BUS = Path("/run/dbus/system_bus_socket")
 _UP = {"initializing", "starting", "running", "degraded", "maintenance"}
 _NOT_OURS = (".dpkg-old", ".dpkg-dist", ".dpkg-new", ".dpkg-tmp", "~")
@@ -88,15 +90,16 @@ class RebootHost:
         """Return logind's inhibitor locks as JSON, or None if there is no logind."""
         return _query_logind("--json=short", "call", *_LOGIND, "ListInhibitors")
 
-    def busy_services(self) -> str:
-        """Return `systemctl show` output for services that are starting, running or stopping."""
-        states, names = "activating,running,deactivating", "Id,InvocationID,ExecCondition"
-        return _show(f"--state={states}", f"--property={names}", "*.service")
+    def busy_services(self) -> list[properties.Properties]:
+        """Return the properties of the services that are starting, running or stopping."""
+        names = ("Id", "InvocationID", "ExecCondition")
+        with _postponing():
+            return properties.show_each(["*.service"], names, _BUSY)
 
     def units(self, names: Sequence[str]) -> list[Unit]:
         """Return the state of these units. A pattern stands for the loaded units that match it."""
-        _, *options = systemd_unit.show(*names)
-        return systemd_unit.read(_show(*options)) if names else []
+        with _postponing():
+            return systemd_unit.matching(names) if names else []
 
     def elected_units(self) -> set[str]:
         """Return the units of this host's sets."""
@@ -125,11 +128,11 @@ class RebootHost:
         """Return why the installed version certainly could not start raftd@NODE, or None."""
         unit, file = f"raftd@{node}", f"/etc/raftd/{node}.toml"
         try:
-            names = "--property=ActiveState,ExecStart,User,UnitFileState"
-            shown = set(programs.run("systemctl", "show", names, "--", unit).split())
-            if not {"ActiveState=active", "User=raftd", file} <= shown:
+            shown = properties.show(unit, ("ActiveState", "ExecStart", "User", "UnitFileState"))
+            runs_as_raftd = shown["ActiveState"] == "active" and shown["User"] == "raftd"
+            if not runs_as_raftd or file not in shown["ExecStart"].split():
                 return None  # it is not the package's service
-            if at_boot and shown & {"UnitFileState=disabled", "UnitFileState=enabled-runtime"}:
+            if at_boot and shown["UnitFileState"] in {"disabled", "enabled-runtime"}:
                 return f"{unit} is not enabled: run `systemctl enable {unit}`"
             as_node = ("setpriv", "--reuid=raftd", "--regid=raftd", "--init-groups")
             programs.run(*as_node, "/usr/sbin/raftd", "check-config", file)
@@ -209,15 +212,18 @@ def _query_logind(*words: str) -> str | None:
 
 def _lacks_logind() -> bool:
     """Return whether systemd confirms that logind is stopped, and nothing can start it."""
-    shown = set(_show("--property=LoadState,ActiveState", "systemd-logind.service").split())
-    is_stopped = not shown.isdisjoint({"ActiveState=inactive", "ActiveState=failed"})
-    is_missing = not shown.isdisjoint({"LoadState=masked", "LoadState=not-found"})
+    with _postponing():
+        logind = properties.show("systemd-logind.service", ("LoadState", "ActiveState"))
+    is_stopped = logind["ActiveState"] in {"inactive", "failed"}
+    is_missing = logind["LoadState"] in {"masked", "not-found"}
     return is_stopped and (is_missing or not _BUS.exists())
 
 
-def _show(*words: str) -> str:
+@contextmanager
+def _postponing() -> Iterator[None]:
+    """Postpone the reboot if a query of systemd fails."""
     try:
-        return programs.run("systemctl", "show", *words)
+        yield
     except ProgramFailed as failure:
         raise Postponed(f"cannot query systemd: {failure}; check `systemctl status`") from None
 

@@ -13,10 +13,11 @@ from raftd.ha.cluster import survey
 from raftd.ha.cluster.session import Session
 from raftd.ha.jobs import history, losses
 from raftd.ha.reboot.this_host import RebootHost
+from raftd.ha.systemd.properties import Properties
 from raftd.workloads.jobs import Run, is_running
 from raftd.workloads.status import Status
 
-_ONCE = re.compile(r"^ExecCondition=.*raftctl\b.* once ", re.MULTILINE)
+_ONCE = re.compile(r"raftctl\b.* once ")
 
 
 def unfinished(session: Session, host: RebootHost, node: str) -> Iterator[str]:
@@ -48,11 +49,11 @@ def _inhibitors(listed: str) -> Iterator[str]:
         yield "cannot read logind's inhibitor locks: check `systemd-inhibit --list`"
 
 
-def _services(shown: str) -> Iterator[str]:
-    for block in filter(_ONCE.search, shown.split("\n\n")):
-        unit = dict(re.findall(r"^(\w+)=(.*)$", block, re.MULTILINE))
-        if unit["InvocationID"] != os.environ.get("INVOCATION_ID"):
-            yield unit["Id"]
+def _services(busy: list[Properties]) -> Iterator[str]:
+    for service in busy:
+        is_own = service["InvocationID"] == os.environ.get("INVOCATION_ID")
+        if _ONCE.search(service["ExecCondition"]) and not is_own:
+            yield service["Id"]
 
 
 def running_jobs(session: Session, node: str, now_ms: int) -> Iterator[tuple[str, Run]]:

@@ -1,6 +1,7 @@
 """Reads systemd's units and control groups.
 
-unit           Queries and parses the properties of a unit, and converts unit names.
+properties     Reads properties with `systemctl show`.
+unit           Describes a unit's state and dependencies, and converts unit names.
 unit_set       Discovers the units that fail over together, and names their locks.
 storage        Discovers the services that prepare a set's storage.
 storage_graph  Follows the dependencies from a mount to the units that provide it.

@@ -7,17 +7,19 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
+from pathlib import Path
 
 from raftd.ha.base import programs
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.programs import ProgramFailed
 from raftd.ha.base.text import clean, cut
+from raftd.ha.systemd import properties
 
 TIMEOUT_S = 1.0
 """The timeout for each systemctl or journalctl call."""
 _MAX_LENGTH = 160
 _DIRECTORY = "/etc/raftd"
-_BOOTED = "/run/systemd/system"
+_BOOTED = Path("/run/systemd/system")
 """This directory exists if the host runs systemd: see sd_booted(3)."""
 _FINDINGS = {
     "failed": "{unit} has failed: run `journalctl -u {unit}` for details",
@@ -34,11 +36,14 @@ def finding(node: str | None) -> tuple[str, str] | None:
     The second string is the unit's last log line if the unit has failed, and empty otherwise."""
     # --all includes stopped units, but only those that systemd has loaded. Others must be named.
     known = [f"raftd@{file.removesuffix('.toml')}.service" for file in _configurations()]
-    properties = "--property=Id,ActiveState,SubState,UnitFileState"
+    names = ("Id", "ActiveState", "SubState", "UnitFileState")
+    patterns = ["raftd@*.service", *known]
     try:
-        shown = _show("--all", properties, "raftd@*.service", *known)
-    except Failure as failure:
-        return f"{failure}; run `systemctl status 'raftd@*'`", ""
+        shown = properties.show_each(patterns, names, "--all", timeout_s=TIMEOUT_S)
+    except ProgramFailed as failure:
+        if not _BOOTED.is_dir():
+            return None
+        return f"cannot query systemd: {failure}; run `systemctl status 'raftd@*'`", ""
     unit_in_state = _first_unit_in_each_state(shown, node)
     for state, message in _FINDINGS.items():
         if state in unit_in_state:
@@ -48,29 +53,33 @@ def finding(node: str | None) -> tuple[str, str] | None:
     return None
 
 
-def _first_unit_in_each_state(shown: str, node: str | None) -> dict[str, str]:
-    """Parse the output of `systemctl show`, and map each state to one unit such as raftd@node1.
-    If `node` is given, consider only its unit."""
+def _first_unit_in_each_state(
+    shown: list[properties.Properties], node: str | None
+) -> dict[str, str]:
+    """Map each state to one unit such as raftd@node1. With `node`, consider only its unit."""
     # Enabled nodes come first. The host may also have the disabled example node.
-    blocks = shown.split("\n\n")
-    enabled = [block for block in blocks if "UnitFileState=enabled" in block]
-    disabled = [block for block in blocks if block not in enabled]
+    enabled = [service for service in shown if service["UnitFileState"].startswith("enabled")]
+    disabled = [service for service in shown if service not in enabled]
     unit_in_state: dict[str, str] = {}
-    for block in enabled + disabled:
-        properties = dict(line.split("=", 1) for line in block.splitlines() if "=" in line)
-        unit = properties.get("Id", "").removesuffix(".service")
+    for service in enabled + disabled:
+        unit = service["Id"].removesuffix(".service")
         if node is not None and unit != f"raftd@{node}":
             continue
         # systemd reports a unit that waits for its restart after a failure as activating.
-        awaits_restart = properties.get("SubState", "").startswith("auto-restart")
-        state = "failed" if awaits_restart else properties.get("ActiveState", "")
+        awaits_restart = service["SubState"].startswith("auto-restart")
+        state = "failed" if awaits_restart else service["ActiveState"]
         unit_in_state.setdefault(state, unit)
     return unit_in_state
 
 
 def state(unit: str, name: str = "ActiveState") -> str:
     """Return one property of a unit, or nothing on a host without systemd. Raises Failure."""
-    return _show("--value", f"--property={name}", "--", unit).strip()
+    try:
+        return properties.value(unit, name, timeout_s=TIMEOUT_S)
+    except ProgramFailed as failure:
+        if not _BOOTED.is_dir():
+            return ""
+        raise Failure(f"cannot query systemd: {failure}") from None
 
 
 def names(start: str) -> list[str]:
@@ -108,16 +117,6 @@ def last_errors(unit: str) -> list[str]:
     options = ("--quiet", "--no-pager", "--output=cat", "--lines=3")
     output = _hint("journalctl", *options, f"_SYSTEMD_INVOCATION_ID={invocation_id}")
     return [cut(clean(line), _MAX_LENGTH, "...") for line in output.splitlines()]
-
-
-def _show(*words: str) -> str:
-    """Return the output of `systemctl show`, or nothing on a host without systemd."""
-    try:
-        return programs.run("systemctl", "show", *words, timeout_s=TIMEOUT_S)
-    except ProgramFailed as failure:
-        if not os.path.isdir(_BOOTED):  # noqa: PTH112
-            return ""
-        raise Failure(f"cannot query systemd: {failure}") from None
 
 
 def _hint(*command: str) -> str:

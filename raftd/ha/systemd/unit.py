@@ -6,9 +6,9 @@ import codecs
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from raftd.ha.base import programs
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
+from raftd.ha.systemd import properties
 from raftd.workloads.services import agent_of
 
 ADDRESS = "raftd-address@"
@@ -194,23 +194,17 @@ def disk_of(unit: str) -> str:
 
 def show(*names: str) -> tuple[str, ...]:
     """Return the systemctl arguments that query these units."""
-    return ("show", f"--property={','.join(_NAMES)}", "--", *names)
+    return properties.arguments(names, _NAMES)
 
 
 def read(text: str) -> list[Unit]:
     """Parse the output of `show`. Empty output yields one `Unit` whose properties are unknown."""
-    return [_unit(block) for block in text.strip().split("\n\n")]
+    return [_unit(values) for values in properties.parse_each(text, _NAMES)]
 
 
-def _unit(block: str) -> Unit:
-    """Parse the NAME=VALUE lines of one unit. A missing property counts as empty."""
-    values = dict.fromkeys(_NAMES, "")
-    for line in block.splitlines():
-        name, _, value = line.partition("=")
-        values[name] = value
-
-    def names(*properties: str) -> tuple[str, ...]:
-        return unit_names(" ".join(values[name] for name in properties))
+def _unit(values: properties.Properties) -> Unit:
+    def names(*dependencies: str) -> tuple[str, ...]:
+        return unit_names(" ".join(values[name] for name in dependencies))
 
     # A unit with a job may be in the middle of a restart, so it must not look stopped.
     has_job = bool(values["Job"])
@@ -283,11 +277,16 @@ def _group(slice_name: str, name: str) -> str:
     return f"{path}/{name}"
 
 
+def matching(patterns: Sequence[str]) -> list[Unit]:
+    """Like `query`, but a pattern stands for the loaded units that match it."""
+    return [_unit(values) for values in properties.show_each(patterns, _NAMES)]
+
+
 def query(names: Sequence[str]) -> list[Unit]:
     """Query systemd about units, and block until it responds. Raises Failure.
 
     The agent has deadlines, so it uses `Systemctl.show` instead."""
-    units = read(programs.run("systemctl", *show(*names)))
+    units = matching(names)
     if len(units) != len(names) or not units[-1].state:
         raise Failure("systemd does not respond")
     return units

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from raftctl.commands.ha import jobs
+from raftd.ha.base import programs
 from raftd.ha.base.programs import run
 from raftd.ha.cluster.encoding import from_wire
 from raftd.ha.jobs import claims, drop_in, own_service, permits, timers
@@ -90,8 +91,7 @@ class Service:
         }
         self.timer = {"SubState": "waiting" if has_timer else "dead"}
         monkeypatch.setattr(own_service, "text_of", lambda _: "0::/system.slice/backup.service\n")
-        monkeypatch.setattr(own_service, "run", self._run)
-        monkeypatch.setattr(timers, "run", self._run)
+        monkeypatch.setattr(programs, "run", self._run)
 
     def begin(self, *, by_timer: bool = False, restarts: int = 0) -> str:
         """Begin a new invocation, and return its ID."""

@@ -20,8 +20,8 @@ from tests.support.fake_daemon import InProcessDaemon
 NOON = 1_763_899_200.0
 NEEDED = ("reboot", "--when-needed")
 NIGHTS = (*NEEDED, "--window", "02:00-05:00")
-JOB = "ExecCondition={ argv[]=raftctl once b --every 1h }\nId=b.service\nInvocationID=abc"
-"""What `systemctl show` prints for a running job."""
+JOB = {"ExecCondition": "raftctl once b --every 1h", "Id": "b.service", "InvocationID": "abc"}
+"""The properties of a running job."""
 
 
 class Cluster(RebootHost):
@@ -39,7 +39,7 @@ class Cluster(RebootHost):
         self.enabled = True
         self.installing = False
         self.inhibiting = []
-        self.services = ""
+        self.services = []
         self.loaded: dict[str, Unit] = {}
         self.alone = True
         self.check: str | None = None

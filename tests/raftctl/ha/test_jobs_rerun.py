@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from raftctl import child
+from raftd.ha.base import programs
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.programs import ProgramFailed
-from raftd.ha.jobs import own_service
 from tests.raftctl.ha.job_store import HOUR_MS, NO_QUORUM, OTHER_RUN, Service, clock, store
 
 __all__ = ["clock", "store"]
@@ -185,14 +185,14 @@ def test_a_restart_of_a_later_regular_start_is_regular(raftctl, fake_node, store
 def test_only_a_service_with_a_drop_in_fails_if_systemd_cannot_be_asked(
     raftctl, store, monkeypatch, tmp_path, has_drop_in
 ):
-    def fail(*_):
+    def fail(*_, **__):
         raise ProgramFailed("systemctl failed")
 
     if has_drop_in:
         (tmp_path / "backup.service.d").mkdir()
         (tmp_path / "backup.service.d/once.conf").write_text("raftctl once backup --every 20h")
     Service(monkeypatch).begin()
-    monkeypatch.setattr(own_service, "run", fail)
+    monkeypatch.setattr(programs, "run", fail)
     assert raftctl(*NIGHTLY).code == (ExitCode.CANNOT_TELL if has_drop_in else 0)
 
 

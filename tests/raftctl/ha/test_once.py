@@ -15,8 +15,9 @@ from typing import Any
 
 import pytest
 
+from raftd.ha.base import programs
 from raftd.ha.base.exit_codes import ExitCode
-from raftd.ha.jobs import drop_in, own_service
+from raftd.ha.jobs import drop_in
 from tests.raftctl.conftest import Raftctl
 from tests.raftctl.ha.job_store import CLAIM, HOUR_MS, NO_QUORUM, UNKNOWN, Store, clock, store
 from tests.raftd.client.answers import event
@@ -329,8 +330,7 @@ def test_install_writes_the_drop_in_and_uninstall_removes_it(
 ) -> None:
     """The suffix .service may be left out, as for systemctl."""
     monkeypatch.setattr(drop_in, "_PATH", f"{tmp_path}/{{}}.d/once.conf")
-    monkeypatch.setattr(drop_in, "run", lambda *_, **__: "loaded")
-    monkeypatch.setattr(own_service, "run", lambda *_, **__: "")
+    monkeypatch.setattr(programs, "run", lambda *_, **__: "LoadState=loaded")
     file = tmp_path / "backup.service.d" / "once.conf"
     assert raftctl("once", "--install", word, "--every", "20h").code == 0
     assert "raftctl once backup --every 20h ||" in file.read_text()
@@ -348,7 +348,7 @@ def test_a_service_that_cannot_start_is_not_installed(
     state: str,
     code: int,
 ) -> None:
-    monkeypatch.setattr(drop_in, "run", lambda *_, **__: state)
+    monkeypatch.setattr(programs, "run", lambda *_, **__: f"LoadState={state}")
     assert raftctl("once", "--install", "backup", "--every", "20h").code == code
 
 

@@ -76,11 +76,8 @@ def test_each_scheduled_time_has_one_run_in_any_time_zone(
     on = f"*-*-* 00/{interval_h}:00:00" if interval_h < 24 else "*-*-* 04:00:00"
     if is_local:
         monkeypatch.setattr(timers, "_LOCAL_TIME_ZONE", f"/usr/share/zoneinfo/{zone}")
-        fake = timers.run
 
         def run_in_zone(*words, environment):
-            if words[0] == "systemctl":
-                return fake(*words)
             return run(*words, environment=environment | {"TZ": zone})
 
         monkeypatch.setattr(timers, "run", run_in_zone)

@@ -8,7 +8,6 @@ from raftctl.commands.ha import once_needs
 from raftd.ha.base import programs
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.programs import ProgramFailed
-from raftd.ha.jobs import drop_in, own_service
 from raftd.ha.local import files
 from tests.raftctl.ha.job_store import CLAIM, clock, store
 
@@ -31,21 +30,20 @@ class Systemd:
         return self.file.read_text() if self.file.exists() else None
 
     def run(self, *words, **_):
-        if "NeedDaemonReload" in words:
-            return "no\n" if self.loaded == self.on_disk() else "yes\n"
+        if "--property=NeedDaemonReload" in words:
+            return f"NeedDaemonReload={'no' if self.loaded == self.on_disk() else 'yes'}\n"
         if "daemon-reload" in words:
             if not self.can_reload:
                 raise ProgramFailed("systemctl failed")
             self.loaded = self.on_disk()
             self.reloads += 1
-        return "loaded\n"
+        return "LoadState=loaded\n"
 
 
 @pytest.fixture
 def systemd(store, monkeypatch, tmp_path):
     systemd = Systemd(tmp_path / "backup.service.d" / "once.conf")
-    monkeypatch.setattr(drop_in, "run", systemd.run)
-    monkeypatch.setattr(own_service, "run", systemd.run)
+    monkeypatch.setattr(programs, "run", systemd.run)
     monkeypatch.setattr(files, "TOP", str(tmp_path))
     return systemd
 
@@ -121,7 +119,7 @@ def beside_a_set(systemd, monkeypatch, tmp_path):
     saved.mkdir(parents=True)
     (saved / "shop.service.hold").touch()
     (saved / "shop.service.set").write_text("shop.service elected 1 \nsrv-shop.mount mount 1 \n")
-    settings = ["ActiveState=inactive"]
+    settings = ["LoadState=loaded", "ActiveState=inactive"]
     for module in (programs, once_needs):
         monkeypatch.setattr(module, "run", lambda *_, **__: "\n".join(settings))
     return settings

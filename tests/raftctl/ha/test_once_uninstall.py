@@ -2,7 +2,8 @@
 
 import pytest
 
-from raftd.ha.jobs import claims, drop_in, own_service, timers
+from raftd.ha.base import programs
+from raftd.ha.jobs import claims, drop_in
 from tests.raftctl.clock import Clock
 from tests.raftctl.ha.job_store import CLAIM, HOUR_MS, NO_QUORUM, OTHER_RUN, Store
 
@@ -14,8 +15,7 @@ def store(raftctl, fake_node, monkeypatch, tmp_path):
     store = Store(fake_node, Clock())
     monkeypatch.setattr(claims, "time", store.clock)
     monkeypatch.setattr(drop_in, "_PATH", f"{tmp_path}/{{}}.d/once.conf")
-    monkeypatch.setattr(drop_in, "run", lambda *_, **__: "loaded")
-    monkeypatch.setattr(own_service, "run", lambda *_, **__: "")
+    monkeypatch.setattr(programs, "run", lambda *_, **__: "LoadState=loaded")
     monkeypatch.setenv("INVOCATION_ID", "abc")
     monkeypatch.setenv("SERVICE_RESULT", "success")
     assert raftctl(*CLAIM, "--install", "dump").code == 0
@@ -86,8 +86,7 @@ def test_uninstall_warns_if_a_timer_still_starts_the_service(
     raftctl, store, monkeypatch, state, file_state, warns
 ):
     shown = f"TriggeredBy=dump.path a.timer\nSubState={state}\nUnitFileState={file_state}\n"
-    for module in (own_service, timers):
-        monkeypatch.setattr(module, "run", lambda *_, **__: shown)
+    monkeypatch.setattr(programs, "run", lambda *_, **__: shown)
     done = raftctl(*UNINSTALL)
     assert done.code == 0
     assert ("`systemctl disable --now a.timer`" in done.err) == warns

@@ -31,7 +31,7 @@ def results(cluster, monkeypatch, tmp_path):
         LOGIND: "LoadState=loaded\nActiveState=active",
     }
 
-    def run(*words):
+    def run(*words, **_):
         result = found[words[-1]]
         result = result() if callable(result) else result
         if isinstance(result, Exception):
@@ -51,7 +51,8 @@ def test_a_busy_host_neither_reboots_nor_keeps_the_turn_if_queries_fail(
 ):
     random, idle = Random(seed), dict(results)
     inhibitor = json.dumps({"data": [[["shutdown", "backup", "copying", "block", 0, 7]]]})
-    busy = idle | random.choice([{"ListInhibitors": inhibitor}, {"*.service": JOB}])
+    job = "".join(f"{name}={value}\n" for name, value in JOB.items())
+    busy = idle | random.choice([{"ListInhibitors": inhibitor}, {"*.service": job}])
     begins_late = random.random() < 0.5
 
     def result(query):

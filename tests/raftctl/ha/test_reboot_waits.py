@@ -34,7 +34,7 @@ def test_only_an_inhibitor_that_blocks_a_shutdown_postpones_a_reboot(
 
 
 def test_a_job_that_begins_during_the_drain_postpones_the_reboot(cluster, raftctl, monkeypatch):
-    cluster.busy_services = lambda: JOB if "drain" in cluster.done else ""
+    cluster.busy_services = lambda: [JOB] if "drain" in cluster.done else []
     assert "the job b.service is running on this host" in raftctl(*NEEDED).text
     assert cluster.done == ["take", "drain", "undrain", "free", "allow apt"]
     monkeypatch.setenv("INVOCATION_ID", "abc")

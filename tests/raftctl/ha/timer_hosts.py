@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from raftd import job_host
+from raftd.ha.base import programs
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster.encoding import from_wire, wire
@@ -86,8 +87,7 @@ class Lab:
             patch(module, "time", self)
         for module in (claims, losses):
             patch(module, "compact_boot_id", lambda: f"{self._host.name}-{self._host.boots}")
-        patch(timers, "run", self._systemctl)
-        patch(own_service, "run", self._systemctl)
+        patch(programs, "run", self._systemctl)
         patch(own_service, "text_of", lambda _: "0::/system.slice/backup.service\n")
         patch(timers.Schedule, "first_after", lambda _, after_ms: self._next(self._host, after_ms))
         patch(job_host, "_INVOCATIONS", tmp_path)

@@ -32,8 +32,8 @@ OUTPUTS = {
     "[nfsdcld]\n storagedir = /srv/shop/state\n",
     "portlist": "tcp 2049\ntcp 2049\n",
     "listening sport": "0  64  192.0.2.10:2049  0.0.0.0:*\n0  64  [2001:db8::10]:2049  [::]:*\n",
-    "Requires": "system.slice srv-shop.mount",
-    "ExecStart": "{ path=unshare }",
+    "Requires": "Requires=system.slice srv-shop.mount",
+    "ExecStart": "ExecStart={ path=unshare }",
 }
 
 
@@ -137,7 +137,7 @@ def test_a_demotion_restarts_the_server_only_if_a_flush_is_not_enough(host, reme
 
 def test_a_demotion_stops_the_threads_of_a_server_whose_unit_has_failed(host):
     host.show(PRIMARY)
-    host.outputs["ActiveState"] = "failed\n"
+    host.outputs["ActiveState"] = "ActiveState=failed\n"
     release.demote(host.copy, host.clock)
     assert host.commands[-1] == "rpc.nfsd 0"
 

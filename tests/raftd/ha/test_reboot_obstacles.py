@@ -12,7 +12,7 @@ from raftd.workloads.services import Candidate
 from tests.support import canned
 
 HOST = SimpleNamespace(
-    inhibitors=lambda: None, busy_services=str, start_obstacle=lambda _node, at_boot: None
+    inhibitors=lambda: None, busy_services=list, start_obstacle=lambda _node, at_boot: None
 )
 
 
