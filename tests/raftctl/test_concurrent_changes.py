@@ -14,9 +14,8 @@ from raftd.workloads.preferences import Preference
 from raftd.workloads.services import ASKED, RESUMING, SAVED, Hold, Move
 from raftd.workloads.status import Status
 from tests.raftctl.ha.units_cluster import poll_in_virtual_time
-from tests.raftctl.key_store import KeyStore
-from tests.raftd.client.answers import base64
 from tests.support import canned
+from tests.support.key_store import KeyStore
 
 UNIT = "app.service"
 HOLD, MOVE, RECORD = HOLDS + UNIT, MOVES + UNIT, SERVICES + UNIT
@@ -34,7 +33,7 @@ def store(fake_node, monkeypatch):
 
 
 def set_hold(store, hold):
-    store.set(HOLD, services.encode(hold))
+    store.set(HOLD, services.encode(hold), lease=hold.lease)
 
 
 def stored_hold(store):
@@ -44,7 +43,7 @@ def stored_hold(store):
 def node1_partitioned():
     status = canned.healthy()
     status["members"][0] = canned.unknown("node1", last_contact_ms=5000)
-    status["findings"] = [{"code": "link-down", "subject": "node1", "cause": "firewall"}]
+    status["findings"] = [canned.finding("link-down", "node1", "firewall")]
     return status
 
 
@@ -170,12 +169,12 @@ def test_an_expired_mute_is_not_deleted_if_it_has_just_been_renewed(raftctl, sto
 _TXN_FILE = {"compare": [{"key": "k", "value": "old"}], "then": [{"put": "k", "value": "mine"}]}
 _CONDITIONAL_WRITES = {
     "cas-value": "cas k mine --expect old",
-    "cas-revision": "cas k mine --expect-revision 4",
-    "put-held": "put k mine --held lock 42",
-    "revert": "revert k --to 3",
+    "cas-revision": "cas k mine --expect-revision {old}",
+    "put-held": "put k mine --held lock {token}",
+    "revert": "revert k --to {mine}",
     "txn-value": "txn --if-value k old --put k mine",
-    "txn-revision": "txn --if-revision k 4 --put k mine",
-    "txn-held": "txn --if-held lock 42 --put k mine",
+    "txn-revision": "txn --if-revision k {old} --put k mine",
+    "txn-held": "txn --if-held lock {token} --put k mine",
     "txn-file": "txn -",
 }
 
@@ -183,14 +182,18 @@ _CONDITIONAL_WRITES = {
 @pytest.mark.parametrize("name", _CONDITIONAL_WRITES)
 def test_a_conditional_write_keeps_a_value_that_has_just_been_written(raftctl, store, name):
     def take_the_lock_and_write():
-        store.tokens["lock"] = 43
+        store.revoke(5)
+        store.set("lock/6", "", lease=6)
         store.set("k", "theirs")
 
-    store.set("k", "mine")  # revision 3
-    store.set("k", "old")  # revision 4
-    store.tokens["lock"] = 42
+    store.set("k", "mine")
+    mine = store.revision
+    store.set("k", "old")
+    old = store.revision
+    store.set("lock/5", "", lease=5)
+    token = store.revision
     store.before_transaction(take_the_lock_and_write)
-    words = _CONDITIONAL_WRITES[name].split()
+    words = _CONDITIONAL_WRITES[name].format(mine=mine, old=old, token=token).split()
     result = raftctl("kv", *words, stdin=json.dumps(_TXN_FILE).encode())
     assert (store.get("k"), result.code) == ("theirs", ExitCode.COMPARE_FAILED)
 
@@ -205,7 +208,6 @@ def test_a_write_of_a_new_key_keeps_a_key_that_has_just_been_created(raftctl, st
 
 
 def test_breaking_a_lock_with_an_old_token_spares_the_new_holder(raftctl, fake_node, store):
-    claim = {"lock": base64("backup"), "lease": 5, "token": 43, "before": 0}
-    fake_node.answers["Locks"] = {"claims": [claim | {"node": "node2", "uid": 0}]}
+    store.set("backup/5", "", lease=5, node="node2")
     result = raftctl("locks", "break", "backup", "--reason", "it hangs", "--token", "42")
     assert (fake_node.asked("Close"), result.code) == ([], ExitCode.COMPARE_FAILED)

@@ -14,15 +14,14 @@ from raftd.workloads.keys import (
     MOVES,
     PREFERENCES,
     SERVICES,
-    UNITS,
     claim_of,
     needs_of,
     place_of,
 )
 from raftd.workloads.status import Status
-from tests.raftctl.key_store import KeyStore
 from tests.raftd.ha.provision.conftest import own
 from tests.raftd.ha.unit_graph import APP, IP, graph
+from tests.support.key_store import KeyStore
 
 __all__ = ["own"]
 RECORD, PREFERENCE = SERVICES + APP, PREFERENCES + APP
@@ -56,7 +55,6 @@ def remove(unit):
 
 def elect(store):
     store.set(place_of(APP, 2), Status.WAITS)
-    store.tokens[UNITS + APP] = store.revision
 
 
 def test_forget_keeps_the_records_of_a_unit_whose_agent_has_just_started(raftctl, store):
@@ -73,7 +71,6 @@ def test_forget_keeps_a_record_that_has_just_been_written(raftctl, store):
 
 def test_a_unit_that_has_become_a_part_of_another_set_can_be_forgotten(raftctl, store):
     store.set(place_of(APP, 1), PART)
-    store.tokens[UNITS + APP] = store.revision
     assert raftctl("units", "forget", "app").code == 0
     assert (store.get(RECORD), store.get(PREFERENCE)) == (None, None)
 

@@ -10,8 +10,8 @@ from raftd.workloads.set_records import DataClaim, Needs
 from raftd.workloads.status import VETOED, Status
 from tests.raftctl.clock import Clock
 from tests.raftctl.cluster import change_reports
-from tests.raftctl.key_store import KeyStore
 from tests.support import canned
+from tests.support.key_store import KeyStore
 
 UNIT = "app.service"
 MOUNT = "srv-data.mount"
