@@ -11,7 +11,7 @@ from raftd.daemon.formats import prepare
 from raftd.daemon.reserve import Reserve
 from raftd.node.core import NodeSettings
 from raftd.raft.state import Settings
-from raftd.state_machine import database, features
+from raftd.state_machine import database
 from tests.compatibility.upgrade.make_fixtures import FIXTURES
 from tests.compatibility.upgrade.scenarios import row
 from tests.raftd.node.cluster import Cluster, Weather, until
@@ -32,19 +32,21 @@ def unpack_with_hosts(name, directory):
 
 
 @asynccontextmanager
-async def upgraded(directory, names, level=features.SUPPORTED):
-    """Run the nodes until they have applied the same log."""
+async def upgraded(directory, names, *, down=None):
+    """Run the nodes, except the one that is `down`, until they have applied the same log."""
     for name in names:
         prepare(directory / name, name, Reserve(directory / name))
-    settings = NodeSettings(Settings(), check_interval=0.3, feature_level=level)
+    settings = NodeSettings(Settings(), check_interval=0.3)
+    running = [name for name in names if name != down]
     async with trio.open_nursery() as nursery:
         cluster = Cluster(directory, nursery, names, settings, 2 << 20, Weather())
         # The first node comes last. So one with a snapshot leads, and has to send it.
-        await cluster.start(*names[-2:])
+        await cluster.start(*running[-2:])
         await cluster.leader()
-        for name in names[:-2]:
+        for name in running[:-2]:
             await cluster.start(name)
-        leader, hosts = await cluster.leader(), cluster.hosts.values()
+        leader = await cluster.leader()
+        hosts = [cluster[name] for name in running]
         await trio.sleep(4)
         log = leader.node.core.state.log
         await until(lambda: all(host.node.applied_index == log.last_index for host in hosts))

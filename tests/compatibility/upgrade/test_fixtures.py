@@ -7,6 +7,7 @@ import shutil
 from contextlib import closing
 
 import pytest
+import trio
 from click.testing import CliRunner
 
 from raftd.cli import cli
@@ -40,9 +41,9 @@ NEEDS_TLS = {name for name in SCENARIOS if name.endswith("-joined")}
 """live/test_joined_fixtures.py runs these nodes."""
 
 
-def case(name, *more):
+def case(name):
     """One scenario of each release is not long."""
-    return pytest.param(name, *more, marks=[] if name.endswith("-young") else [pytest.mark.long])
+    return pytest.param(name, marks=[] if name.endswith("-young") else [pytest.mark.long])
 
 
 def raftd(*words):
@@ -51,25 +52,48 @@ def raftd(*words):
     return result.output
 
 
-@pytest.mark.parametrize(
-    ("name", "level"),
-    [
-        *(case(name, features.SUPPORTED) for name in SCENARIOS if name not in NEEDS_TLS),
-        (f"{V0_1_0A}-uneven", features.CHECKS),
-        (f"{V0_2_0}-uneven", features.RELEASE_0_2),
-        (f"{V0_3_0}-serving", features.RELEASE_0_3),
-    ],
-)
-async def test_all_nodes_end_with_the_same_keys_and_hashes(autojump_clock, tmp_path, name, level):
+@pytest.mark.parametrize("name", [case(name) for name in SCENARIOS if name not in NEEDS_TLS])
+async def test_all_nodes_end_with_the_same_keys_and_hashes(autojump_clock, tmp_path, name):
     expected = unpack(name, tmp_path)
-    async with upgraded(tmp_path, expected["members"], level) as cluster:
+    async with upgraded(tmp_path, expected["members"]) as cluster:
         hosts = cluster.hosts.values()
         for host in hosts:
             assert keys_in(host.directory / "state" / "kv.db") == expected["keys"]
             assert list(host.node.core.state.configuration.voters) == expected["members"]
-            assert (host.node.feature_level, host.node.report().problem) == (level, None)
+            assert host.node.feature_level == features.SUPPORTED
+            assert host.node.report().problem is None
         assert len({(context_of(h.store).hash, h.store.hash_later()()) for h in hosts}) == 1
         assert (await cluster["node1"].put("last", "again")).existed
+
+
+@pytest.mark.parametrize(
+    ("name", "down"),
+    [
+        (f"{V0_1_0A}-uneven", "node1"),
+        (f"{V0_1_0B}-uneven", "node2"),
+        (f"{V0_1_0B}-skipped", "node3"),
+        (f"{V0_2_0}-uneven", "node4"),
+        (f"{V0_3_0}-uneven", "node1"),
+    ],
+)
+async def test_data_below_the_baseline_accepts_writes_while_a_member_is_down(
+    autojump_clock, tmp_path, name, down
+):
+    expected = unpack(name, tmp_path)
+    async with upgraded(tmp_path, expected["members"], down=down) as cluster:
+        running = [host for host in cluster.hosts.values() if host.is_up]
+        assert len(running) == 2
+        for host in running:
+            assert keys_in(host.directory / "state" / "kv.db") == expected["keys"]
+            assert host.node.feature_level == features.BASELINE
+        for host in running:
+            assert (await host.put("last", "again")).existed
+
+        await cluster.start(down)
+        assert await cluster[down].get("last") == "again"
+        await trio.sleep(4)
+        hosts = cluster.hosts.values()
+        assert len({(context_of(h.store).hash, h.store.hash_later()()) for h in hosts}) == 1
 
 
 async def test_the_incomplete_history_of_0_1_0a_is_reported_as_trimmed(autojump_clock, tmp_path):
