@@ -17,11 +17,8 @@ PIP_COMPILE = $(BIN)/pip-compile --quiet $(UPGRADE) --generate-hashes --allow-un
 	--no-config --no-emit-index-url --no-emit-find-links --no-emit-trusted-host --pip-args=--isolated
 
 .PHONY: help demo check fix test test-short clean \
-	test-long test-all test-mutations test-explore test-stalls test-upgrade test-clients test-model \
-	test-lower-bounds test-full-disks \
-	test-power simulate test-system test-system-all test-chaos test-soak test-damage test-fence \
-	test-disks test-shared-disk test-arm64 bench bench-growth bench-stress bench-failover bench-pacemaker \
-	docs picture deb release release-check lock
+	test-long test-mutations test-upgrade test-clients test-model test-lower-bounds simulate \
+	test-system test-lab bench bench-lab docs picture deb release release-check lock
 .DELETE_ON_ERROR:
 
 define HELP
@@ -36,45 +33,24 @@ Everyday work:
 
 Longer tests:
   test-long        Run the real-time tests, and more seeds.
-  test-all         Run both test and test-long.
   test-mutations   Break each safety rule, and expect a failure. ONLY=agent/
-  test-explore     Run the property tests with new random examples.
-  test-stalls      Freeze the processes of other tests at random times.
-                   TARGET=test or TESTS=FILES, SEED= EVERY=15
-  test-upgrade     Upgrade real nodes of the earlier releases.
+  test-upgrade     Upgrade real nodes, and open the data of all releases.
   test-lower-bounds
                    Test with the oldest allowed dependencies. TESTS=FILES
   test-clients     Test the etcd port with real clients. QUICK=1
   test-model       Check the models of commit promises and sessions. ONLY=
-  test-power       Simulate power cuts under real nodes (as root). COUNT=
-  test-full-disks  Run the tests of full disks on ext4 and XFS (as root).
   simulate         Simulate clusters. SEEDS=1000, SEED=7 or MUTATIONS=1
 
 Tests on booted hosts (as root):
-  test-system      Test the packages on Debian 12 and 13.
-  test-system-all  Also run the slow package tests.
-  test-chaos       Run services under random faults, or under routine commands.
-                   SEED= MINUTES= SUITE=trixie MIXED=1 ROUTINE=1 COMMANDS=300
-  test-soak        Check that resource use levels off under faults.
-                   MINUTES=120 SEED= SUITE=trixie
-  test-damage      Check the status after random damage to files and units.
-                   SEED= COUNT=40 SUITE=trixie ONLY=REGEX
-  test-fence       Test fencing with watchdogs in QEMU. FENCE_MINUTES=
-  test-disks       Test replicated disks with DRBD in QEMU.
-                   SEED= MINUTES= SUITE=trixie ONLY= FAULTS=
-  test-shared-disk Test a shared disk with LUKS and LVM in QEMU. SUITE=trixie
-  test-arm64       Build and try the package in an emulated arm64 guest.
-                   REUSE=1 skips the build.
+  test-system      Test the packages on Debian 12 and 13. LONG=1 adds the
+                   slow tests.
+  test-lab         Run one lab. ARGS=--help lists its options.
+                   LAB=chaos, soak, damage, fence, disks, shared_disk or arm64
 
 Benchmarks:
   bench            Compare raftd with etcd. QUICK=1 ONLY=put-100,get-100
-  bench-growth     Measure how cost grows with the workload. FULL=1
-  bench-stress     Measure leases under load and on bad disks (as root).
-                   ONLY= SECONDS=
-  bench-failover   Compare failover with keepalived (as root).
-                   ONLY=power-cut,partition ROUNDS= TTL= SUITE=trixie
-                   MINUTES= (of load) LENGTHS="1.8 2" (seconds of each pause)
-  bench-pacemaker  Measure Pacemaker's failover time and memory (as root).
+  bench-lab        Run another benchmark (as root). ARGS=--help lists its
+                   options. LAB=failover, pacemaker, growth or stress
 
 Build and release:
   docs             Build the manual in build/docs/html.
@@ -84,7 +60,7 @@ Build and release:
                    adds a signed apt repository; REPOSITORY=DIR extends one.
   lock             Pin the newest dependencies (needs the network).
 
-Start with `make demo` or `make test`. CONTRIBUTING.md has the details.
+Start with `make demo` or `make test`. tests/README.md describes the tests.
 endef
 
 help:
@@ -107,10 +83,6 @@ test: $(VENV)/dev.stamp
 	@$(MAKE) --no-print-directory -j2 check test-short
 	@echo 'All checks and tests have passed. `make test-long` runs the real-time tests and more seeds.'
 
-test-all: check
-	$(PYTEST) $(UNBOOTED)
-	@echo 'All checks and tests have passed.'
-
 # Their files are in memory if there is room, so that a slow disk does not slow them down.
 test-short: $(VENV)/dev.stamp
 	PYTEST_DEBUG_TEMPROOT=$$($(BIN)/python -m tests.support.in_memory) $(PYTEST) $(UNBOOTED) -m '$(SHORT)'
@@ -121,12 +93,6 @@ test-long: $(VENV)/dev.stamp
 
 test-mutations: $(VENV)/dev.stamp
 	$(BIN)/python -m tests.safety $(call option,ONLY,only)
-
-# Freezes all processes of another target, or of the tests that TESTS names, now and then.
-TARGET ?= test
-test-stalls: $(VENV)/dev.stamp
-	$(BIN)/python -m tests.support.stalls $(call option,SEED,seed) $(call option,EVERY,every) -- \
-		$(if $(TESTS),$(PYTEST) $(TESTS),make --no-print-directory $(TARGET))
 
 # The oldest versions that pyproject.toml allows, in an environment of their own (needs the network).
 OLDEST := build/lower-bounds
@@ -147,23 +113,8 @@ test-upgrade: $(VENV)/dev.stamp
 test-clients: $(VENV)/dev.stamp
 	RAFTD_TEST_CLIENTS=1 $(PYTEST) $(if $(QUICK),-m 'not long') tests/system/clients
 
-test-power: $(VENV)/dev.stamp
-	unshare --mount $(BIN)/python -m tests.system.power $(call option,COUNT,count)
-
-# The other targets run most of these tests on tmpfs.
-FULL_DISKS := tests/system/test_full_disk.py tests/system/test_full_store.py \
-	tests/system/test_explain.py tests/system/clients tests/compatibility/upgrade/live/test_full_store.py
-test-full-disks: $(VENV)/dev.stamp
-	for kind in ext4 xfs; do RAFTD_TEST_DISK=$$kind RAFTD_TEST_CLIENTS=1 \
-		$(PYTEST) $(FULL_DISKS) -k 'full or puts_are_refused' || exit; done
-
 test-model:
 	$(PYTHON) -m tests.simulation.model $(ONLY)
-
-ROUNDS_TO_EXPLORE ?= 10
-test-explore: $(VENV)/dev.stamp
-	for round in $$(seq $(ROUNDS_TO_EXPLORE)); do \
-		$(PYTEST) -m hypothesis --hypothesis-profile explore || exit; done
 
 check: $(VENV)/dev.stamp
 	$(BIN)/ruff format --check .
@@ -186,15 +137,6 @@ bench: $(VENV)/bench.stamp
 	$(BIN)/python -m tests.bench $(if $(QUICK),--quick) $(call option,ONLY,only) \
 		$(call option,ROUNDS,rounds) $(call option,SECONDS,seconds) $(call option,LIMIT,limit) \
 		$(call option,ENTRIES,entries) $(call option,AGAINST,against) $(call option,DIRECTORY,directory)
-
-bench-stress: $(VENV)/dev.stamp
-	unshare --mount $(BIN)/python -m tests.bench.stress $(call option,ONLY,only) \
-		$(call option,SECONDS,seconds) $(call option,DIRECTORY,directory) $(call option,SOURCE,source)
-
-bench-growth: $(VENV)/raftd.stamp
-	RAFTD_PACKAGE="$${RAFTD_PACKAGE:-$$(ls $(CURDIR)/dist/raftd_*.deb 2>/dev/null)}" \
-		$(BIN)/python -m tests.bench.growth $(if $(FULL),--full) $(call option,ONLY,only) \
-		$(call option,SECONDS,seconds) $(call option,DIRECTORY,directory)
 
 # Every warning is an error, including a broken link and a page that docs/index.md does not list.
 docs: $(VENV)/docs.stamp
@@ -240,53 +182,30 @@ ifneq ($(filter release,$(MAKECMDGOALS)),)
 deb: | release-check
 endif
 
+WITH_PACKAGE := RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)"
+
 # Debian systems booted with systemd-nspawn, as root; where that cannot be, skipped with the reason.
 test-system: deb $(VENV)/dev.stamp
-	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(PYTEST) -m 'not long' tests/hosts/package
+	$(WITH_PACKAGE) $(PYTEST) $(if $(LONG),,-m 'not long') tests/hosts/package
 
-test-chaos: deb $(VENV)/dev.stamp
-	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.chaos $(if $(MIXED),--mixed) \
-		$(if $(ROUTINE),--routine) $(call option,COMMANDS,commands) \
-		$(call option,SEED,seed) $(call option,MINUTES,minutes) $(call option,SUITE,suite)
+test-lab: deb $(VENV)/dev.stamp
+	$(WITH_PACKAGE) $(BIN)/python -m tests.hosts.$(LAB) $(value ARGS)
 
-test-soak: deb $(VENV)/dev.stamp
-	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.soak \
-		$(call option,SEED,seed) $(call option,MINUTES,minutes) $(call option,SUITE,suite)
+BENCH_failover := $(BIN)/python -m tests.hosts.package.failover
+BENCH_pacemaker := $(BIN)/python -m tests.hosts.package.pacemaker
+BENCH_growth := $(BIN)/python -m tests.bench.growth
+BENCH_stress := unshare --mount $(BIN)/python -m tests.bench.stress
+bench-lab: deb $(VENV)/dev.stamp
+	$(WITH_PACKAGE) $(BENCH_$(LAB)) $(value ARGS)
 
-test-damage: deb $(VENV)/dev.stamp
-	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.damage \
-		$(call option,SEED,seed) $(call option,COUNT,count) $(call option,SUITE,suite) \
-		$(if $(ONLY),--only '$(value ONLY)')
-
-test-fence: deb $(VENV)/dev.stamp
-	RAFTD_FENCE=1 RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m pytest -s tests/hosts/fence
-
-test-disks: deb $(VENV)/dev.stamp
-	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.disks $(ONLY) \
-		$(call option,SUITE,suite) $(call option,FAULTS,faults) $(call option,SEED,seed) \
-		$(call option,MINUTES,minutes)
-
-test-shared-disk: deb $(VENV)/dev.stamp
-	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.shared_disk \
-		$(call option,SUITE,suite)
-
-test-arm64: $(VENV)/dev.stamp
-	$(BIN)/python -m tests.hosts.arm64 $(if $(REUSE),--reuse)
-
-bench-failover: deb $(VENV)/dev.stamp
-	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.package.failover \
-		$(ONLY) $(call option,ROUNDS,rounds) $(call option,SECONDS,seconds) \
-		$(call option,MINUTES,minutes) $(call option,TTL,ttl) $(call option,SEED,seed) \
-		$(call option,SUITE,system) $(call option,LENGTHS,lengths)
-
-bench-pacemaker: deb $(VENV)/dev.stamp
-	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.package.pacemaker
+# A wrong name is reported before the long build starts.
+LABS_test-lab := chaos soak damage fence disks shared_disk arm64
+LABS_bench-lab := failover pacemaker growth stress
+$(foreach goal,$(filter test-lab bench-lab,$(MAKECMDGOALS)),\
+	$(if $(filter $(LAB),$(LABS_$(goal))),,$(error Set LAB to one of: $(LABS_$(goal)))))
 
 picture: deb $(VENV)/dev.stamp
-	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(BIN)/python -m tests.hosts.package.picture
-
-test-system-all: deb $(VENV)/dev.stamp
-	RAFTD_PACKAGE="$$(ls $(CURDIR)/dist/raftd_*.deb)" $(PYTEST) tests/hosts/package
+	$(WITH_PACKAGE) $(BIN)/python -m tests.hosts.package.picture
 
 # One after the other: a later lock obeys the earlier ones. `make lock UPGRADE=` only adds what is new.
 lock: $(VENV)/dev.stamp

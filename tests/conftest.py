@@ -18,7 +18,7 @@ from raftd.scheduler.scheduler import Scheduler
 
 pytest_plugins = ["tests.safety.marker", "tests.support.selection", "tests.support.stalls.retries"]
 
-# Hypothesis uses the same examples in each run, with no deadline. `make test-explore` tries others.
+# Hypothesis uses the same examples in each run, with no deadline. `explore` tries others.
 settings.register_profile("explore", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("raftd", settings.get_profile("explore"), derandomize=True, database=None)
 settings.load_profile("raftd")

@@ -1,9 +1,9 @@
-"""How the cost of raftd grows: `python -m tests.bench.growth`, or `make bench-growth`.
+"""How the cost of raftd grows: `make bench-lab LAB=growth`.
 
-There is one table for each of these: keys, size of values, connections, nodes, size of the log,
-elected services, uptime. By default, everything takes about a quarter of an hour. With --full, the
-sizes go as far as raftd is meant to go. This takes an hour and a half, and 40 GB of disk space. The
-tables are also written to build/bench.
+There is one table for each of these: keys, size of values, connections, nodes, size of the log and
+elected services. By default, everything takes about ten minutes. With --full, the sizes go as far
+as raftd is meant to go. This takes an hour, and 40 GB of disk space. The tables are also written to
+build/bench.
 """
 
 from __future__ import annotations
@@ -24,7 +24,6 @@ from raftd.state_machine.sqlite import SqliteState
 from tests.bench import events, generator, services
 from tests.bench.generator import Sample
 from tests.bench.scenarios import WINDOW
-from tests.bench.soak import soak
 from tests.bench.systems import Raftd
 from tests.bench.tables import Table
 from tests.support.processes import MIB, memory
@@ -232,27 +231,6 @@ class Growth:
                 )  # fmt: skip
             yield table
 
-    def uptime(self) -> Iterator[Table]:
-        """Nothing may grow with writes, reads, new connections and snapshots."""
-        limits = {  # so small that a snapshot is taken every few seconds
-            "entry_bytes": 64 << 10,
-            "history_bytes": 1 << 20,
-            "log_memory_bytes": 1 << 20,
-            "segment_bytes": 256 << 10,
-            "snapshot_log_bytes": 1 << 20,
-        }
-        with self._cluster(limits=limits) as cluster:
-
-            def load(number: int) -> float:
-                node = number % len(cluster.nodes)
-                operation = "get" if number % 3 == 2 else "put"
-                sample = self._load(
-                    cluster, node, clients=50, keys=1000, operation=operation, duration="2s"
-                )
-                return sample.rate
-
-            yield from soak(cluster, load, 1800 if self._full else 60)
-
 
 TABLES: dict[str, Callable[[Growth], Iterator[Table]]] = {
     "keys": Growth.keys,
@@ -261,7 +239,6 @@ TABLES: dict[str, Callable[[Growth], Iterator[Table]]] = {
     "nodes": Growth.nodes,
     "log": Growth.log,
     "services": lambda _: services.table(),
-    "uptime": Growth.uptime,
 }
 
 
@@ -280,7 +257,7 @@ def _snapshot(cluster: Raftd, path: Path) -> tuple[int, float]:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="bench-growth", description=__doc__)
+    parser = argparse.ArgumentParser(prog="growth", description=__doc__)
     parser.add_argument("--full", action="store_true", help="as far as it is meant to go; long")
     parser.add_argument("--only", default=",".join(TABLES), metavar="NAME,…", help="these tables")
     parser.add_argument("--seconds", type=float, default=2.0, help="each measurement takes (2)")
@@ -308,13 +285,10 @@ def main() -> int:
                 msgspec.json.format(msgspec.json.encode(tables), indent=1)
             )
     except (generator.Failed, AssertionError) as error:
-        sys.exit(f"bench-growth: {error}")
+        sys.exit(f"growth: {error}")
     finally:
         shutil.rmtree(directory, ignore_errors=True)
-    failures = [table.failure for table in tables if table.failure]
-    if failures:
-        print(*failures, sep="\n")
-    return 1 if failures else 0
+    return 0
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The table `services` of `make bench-growth`: what many elected services cost a small host.
+"""The table `services` of the growth benchmark: what many elected services cost a small host.
 
 Three hosts are booted, as root, with the package in RAFTD_PACKAGE. node1 has one core to itself and
 runs all services, which do nothing. node2 is their standby, and shares the other cores with node3.

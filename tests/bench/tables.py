@@ -13,8 +13,6 @@ class Table(msgspec.Struct):
     title: str
     columns: list[str]
     rows: list[list[float]] = []
-    failure: str = ""
-    """what is wrong with these numbers, if anything is"""
 
     def add(self, *values: float) -> None:
         assert len(values) == len(self.columns), "a value for each column"

@@ -12,7 +12,7 @@ TRACES = "docs/design/traces.md"
 PAGES = ("ARCHITECTURE.md", "CONTRIBUTING.md", TRACES)
 
 
-@pytest.mark.parametrize("page", [*PAGES, "docs/design/releasing.md"])
+@pytest.mark.parametrize("page", [*PAGES, "tests/README.md", "docs/design/releasing.md"])
 def test_each_source_file_exists(page):
     paths = re.findall(r"`(\w+/[\w/]+\.py)`", (REPOSITORY / page).read_text())
     assert paths

@@ -23,7 +23,7 @@ from tests.support.paths import REPOSITORY
 @pytest.mark.parametrize(
     "target",
     [
-        *("help", "demo", "test", "check", "fix", "bench", "bench-growth", "deb", "test-system"),
+        *("help", "demo", "test", "check", "fix", "bench", "deb", "test-system"),
         *("release", "lock", "clean"),
     ],
 )

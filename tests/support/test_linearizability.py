@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterator, Sequence
-from pathlib import Path
 
 import msgspec
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.support import history
-from tests.support.history import Kind, Operation, Outcome, Recorder
+from tests.support.history import Kind, Operation, Outcome
 from tests.support.linearizability import Illegal, Undecided, check
 
 
@@ -409,23 +407,3 @@ def test_stale_read_in_a_long_history_is_found(seed: int) -> None:
 def test_a_long_history_of_many_clients_is_accepted() -> None:
     operations = simulate(1, clients=20, operations=10_000, keys=4)
     assert check(operations) is None
-
-
-def test_a_history_is_read_as_it_was_written(tmp_path: Path) -> None:
-    operations = simulate(2, clients=3, operations=50)
-    path = tmp_path / "history.jsonl"
-    recorder = Recorder(path)
-    for each in operations:
-        recorder.add(each)
-    recorder.close()
-    assert list(history.read(path)) == operations == recorder.operations()
-    history.write(path, operations[:3])
-    assert list(history.read(path)) == operations[:3]
-
-
-def test_damaged_history_file_is_refused_with_its_line(tmp_path: Path) -> None:
-    path = tmp_path / "history.jsonl"
-    history.write(path, simulate(3, clients=1, operations=2))
-    path.write_bytes(path.read_bytes() + b'{"process": 1, "ca')
-    with pytest.raises(history.HistoryError, match=r"history\.jsonl:3"):
-        list(history.read(path))

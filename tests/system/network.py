@@ -106,10 +106,6 @@ class Network:
         packets = f"ip saddr {self.addresses[source]} ip length > {above_bytes}"
         self._nft(target, f"add rule inet cuts input {packets} drop")
 
-    def lose(self, name: str, percent: int) -> None:
-        """Drop this share of the packets to `name`."""
-        self._nft(name, f"add rule inet cuts input numgen random mod 100 < {percent} drop")
-
     def slow_down(self, name: str, kbit: int) -> None:
         """Limit what is sent to `name`, to so many kbit/s. Call this before `name` is started: it
         then accepts only a little data at a time, so that no packets are lost. Otherwise the test

@@ -25,7 +25,7 @@ LIMITS = {
 }
 """With these limits, a node fits on a disk of 24 MB."""
 KIND = os.environ.get("RAFTD_TEST_DISK", "tmpfs")
-"""The file system of the tests that do not need a particular one. See `make test-full-disks`."""
+"""The file system of the tests that do not need a particular one. See tests/README.md."""
 LEAST_MB = {"xfs": 300, "btrfs": 128}
 _CLONE_NEWNS = 0x20000  # sched.h
 

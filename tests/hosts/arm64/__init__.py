@@ -1,1 +1,1 @@
-"""`make test-arm64`: builds and tests the package in an emulated arm64 guest. See __main__.py."""
+"""`make test-lab LAB=arm64`: builds and tests the package in an emulated arm64 guest."""

@@ -1,4 +1,4 @@
-"""`make test-chaos`: elected sets on three booted hosts, under a seeded sequence of actions.
+"""`make test-lab LAB=chaos`: elected sets on three booted hosts, under seeded random actions.
 
 shapes       the sets, and how they are installed
 actions      what administrators and faults do to the hosts, and the repair of each

@@ -177,9 +177,10 @@ def report(lab: Lab, options: argparse.Namespace, error: Exception) -> None:
     for node, host in lab.hosts.items():
         (directory / f"{node}.journal").write_text(host.whole_journal())
     print(f"\nThe steps:\n{steps}\n\nVIOLATION: {error}\nThe journals are in {directory}.")
-    mode = " MIXED=1" if options.mixed else ""
-    mode += f" ROUTINE=1 COMMANDS={options.commands}" if options.routine else ""
-    print(f"To repeat it: make test-chaos SEED={options.seed} SUITE={options.suite}{mode}")
+    arguments = f"--seed {options.seed} --suite {options.suite}"
+    arguments += " --mixed" if options.mixed else ""
+    arguments += f" --routine --commands {options.commands}" if options.routine else ""
+    print(f"To repeat it: make test-lab LAB=chaos ARGS='{arguments}'")
 
 
 def boot(options: argparse.Namespace, stack: ExitStack) -> Lab:

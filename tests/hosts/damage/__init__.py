@@ -1,4 +1,4 @@
-"""Tests that a host whose status is OK would return after a reboot: `make test-damage`.
+"""Tests that a host whose status is OK would return after a reboot: `make test-lab LAB=damage`.
 
 advice.py    runs the commands that the findings suggest, and checks that they do no harm
 cluster.py   sets up the cluster, and checks that a host works

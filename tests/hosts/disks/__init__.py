@@ -1,1 +1,1 @@
-"""`make test-disks`: replicated disks with real DRBD, in two QEMU guests. See __main__.py."""
+"""`make test-lab LAB=disks`: replicated disks with real DRBD, in two QEMU guests."""

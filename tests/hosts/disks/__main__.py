@@ -15,7 +15,7 @@ from contextlib import closing
 from multiprocessing import Process
 from pathlib import Path
 
-from tests.compatibility.upgrade.history import V0_4_0
+from tests.compatibility.upgrade.history import PREVIOUS
 from tests.hosts.disks import guest, hardware, missing_disk, nfs, upgrade  # noqa: F401 - scenarios
 from tests.hosts.disks.lab import Lab, enter_own_network, note
 from tests.hosts.disks.random_faults import BATCH, run_batch
@@ -70,7 +70,7 @@ def main():
     before = len(passed.read_text().split())
     for group in ([e for e in left if e != "upgrade"], [e for e in left if e == "upgrade"]):
         if group and time.monotonic() < end:
-            installed = earlier.package_of(V0_4_0) if "upgrade" in group else None
+            installed = earlier.package_of(PREVIOUS) if "upgrade" in group else None
             arguments = (options.suite, package, installed, group, passed, end)
             (process := Process(target=run, args=arguments)).start()
             process.join()

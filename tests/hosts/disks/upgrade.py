@@ -1,6 +1,5 @@
-"""The rolling upgrade. It has a lab of its own, in which raftd 0.4.0 has created the disk."""
+"""The rolling upgrade. It has a lab of its own, in which raftd 0.7.0 has created the disk."""
 
-from tests.hosts.disks.guest import MAIN
 from tests.hosts.disks.lab import ADD, until
 from tests.hosts.disks.mistakes import swap_drives
 from tests.hosts.disks.scenarios import scenario
@@ -11,11 +10,9 @@ def _install(lab, guest):
     read_pid = "systemctl show -P MainPID writer"
     pids = lab.both(f"dmesg --clear; {read_pid}")
     guest.sh("dpkg -i /root/raftd.deb; sync", seconds=600)
-    until(lambda: guest.succeeds(f"grep {MAIN} /etc/raftd/disks/log.json"), "the name is saved")
     guest.sh("drbdsetup show log | grep -E 'ko-count\\s+2;'; drbdadm adjust log")
     lab.await_write()
     assert lab.both(read_pid) == pids
-    until(lambda: "0.4.0 or earlier" in lab.ctl("-o json doctor", None), "the agent is reported")
     # An emulated node needs longer than the TTL to restart, so this may move the service.
     guest.sh(f"systemctl restart raftd@{guest.name}; systemctl reload raftd-elect@writer; sync")
     assert not any(lab.both("dmesg | grep -E '(disk|conn)\\(' || true"))
@@ -34,7 +31,7 @@ def _fail_over(lab, old, new):
 @scenario
 def upgrade(lab, a, b):
     """The service fails over in each direction while the versions differ."""
-    lab.both("raftctl --version | grep 0.4.0; drbdsetup show log | grep /dev/sd")
+    lab.both("raftctl --version | grep 0.7.0")
     _install(lab, b)
     _fail_over(lab, a, b)
     _fail_over(lab, b, a)

@@ -1,4 +1,4 @@
-"""`make test-fence`: fencing with emulated watchdogs, and under load. Not part of CI."""
+"""`make test-lab LAB=fence`: fencing with emulated watchdogs, and under load. Not part of CI."""
 
 from __future__ import annotations
 
@@ -23,7 +23,9 @@ APP = {
 
 @pytest.fixture(scope="session")
 def installed():
-    if reason := debian.why_not() if os.environ.get("RAFTD_FENCE") else "use `make test-fence`":
+    if not os.environ.get("RAFTD_FENCE"):
+        pytest.skip("use `make test-lab LAB=fence`")
+    if reason := debian.why_not():
         pytest.skip(reason)
     tree = debian.system("bookworm", "iproute2", "kmod", "procps", "busybox-static", "udev")
     with debian.installed(tree, Path(os.environ[debian.PACKAGE])) as copy:

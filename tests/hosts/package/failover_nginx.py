@@ -1,4 +1,4 @@
-"""The scenarios of `make bench-failover` with nginx, which are timed until an HTTP response.
+"""The failover benchmark's scenarios with nginx, which are timed until an HTTP response.
 
 nginx either runs on all hosts, where the contenders' health checks probe it, or raftd elects it.
 """

@@ -1,4 +1,4 @@
-"""The scenarios of `make bench-failover` that measure how long clients wait after a short fault."""
+"""The failover benchmark's scenarios that measure how long clients wait after a short fault."""
 
 import time
 from contextlib import ExitStack

@@ -1,4 +1,4 @@
-"""The scenarios of `make bench-failover`. Each takes a `Lab`, and returns what it has observed."""
+"""The failover benchmark's scenarios. Each takes a `Lab`, and returns what it has observed."""
 
 import itertools
 import time

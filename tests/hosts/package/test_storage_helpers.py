@@ -1,5 +1,5 @@
 """Storage helpers with the real systemd. Containers have no device units, so the helpers are
-stand-ins that log their starts and stops. `make test-shared-disk` tests the real ones."""
+stand-ins that log their starts and stops. `make test-lab LAB=shared_disk` tests the real ones."""
 
 import shutil
 

@@ -1,1 +1,1 @@
-"""`make test-shared-disk`: two QEMU guests with one disk. Not part of CI."""
+"""`make test-lab LAB=shared_disk`: two QEMU guests with one disk. Not part of CI."""

@@ -1,4 +1,4 @@
-"""`make test-soak`: shows that a host's resource use levels off, by compressing years of events.
+"""`make test-lab LAB=soak`: shows that a host's resource use levels off over years of events.
 
 workload  the service, address, job and backups, with small limits and short intervals
 clients   the etcd clients

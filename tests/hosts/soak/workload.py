@@ -5,8 +5,15 @@ from __future__ import annotations
 from tests.hosts.chaos.shapes import SHAPES, UNITS, Shape, serving
 from tests.hosts.package.hosts import ADDRESSES
 from tests.hosts.package.machine import Machine
-from tests.system.soak import LIMITS
 
+LIMITS = {
+    "entry_bytes": 64 << 10,
+    "append_bytes": 1 << 20,
+    "log_memory_bytes": 1 << 20,
+    "segment_bytes": 128 << 10,
+    "snapshot_log_bytes": 256 << 10,
+}
+"""So small that snapshots are taken and sent all the time."""
 PLAINTEXT_PORT = 2379
 TLS_PORT = 2380
 METRICS_PORT = 9723

@@ -1,4 +1,4 @@
-"""`make test-chaos ROUTINE=1`: an administrator's routine work on healthy hosts.
+"""The chaos test with `--routine`: an administrator's routine work on healthy hosts.
 
 setups       the sets, and a model of what each host has been told to run
 properties   what must hold
