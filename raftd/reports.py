@@ -4,9 +4,12 @@ programs."""
 
 from __future__ import annotations
 
+from typing import TypedDict
+
 import msgspec
 
 from raftd.findings import Finding
+from raftd.workloads.readiness import DATA_LOST
 
 
 class MemberStatus(msgspec.Struct, frozen=True):
@@ -46,8 +49,20 @@ class MemberStatus(msgspec.Struct, frozen=True):
     """Why this voter adds no failure tolerance (raftd.node.admin.spares), as a phrase that follows
     its name. None without a leader."""
 
+    @property
+    def why_not_ready(self) -> str:
+        """Why the member's agents could not use a lock now, as a phrase that follows its name, or
+        an empty string."""
+        if not self.reachable:
+            return "does not respond"
+        if self.problem:
+            return f"reports a problem ({self.problem})"
+        if self.why_not_spare and self.why_not_spare != DATA_LOST:
+            return self.why_not_spare
+        return ""
 
-class ClusterStatus(msgspec.Struct, frozen=True):
+
+class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the cluster accepts writes, which node is the leader, and its failure tolerance."""
 
     node: str
@@ -55,10 +70,10 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     cluster_id: str
     role: str
     term: int
-    leader: str | None
-    leader_since_ms: int | None
+    leader: str | None = None
+    leader_since_ms: int | None = None
     writable: bool
-    reason: str | None
+    reason: str | None = None
     """Why the cluster does not accept writes."""
     voters: int
     quorum: int
@@ -82,6 +97,48 @@ class ClusterStatus(msgspec.Struct, frozen=True):
     def responding(self) -> set[str]:
         return {each.name for each in self.members if each.reachable}
 
+    def member(self, name: str) -> MemberStatus | None:
+        return next((member for member in self.members if member.name == name), None)
+
+
+class Sample(TypedDict):
+    name: str
+    labels: dict[str, str]
+    value: int | float
+
+
+class Metric(TypedDict):
+    name: str
+    kind: str
+    """One of counter, gauge and histogram, as in Prometheus."""
+    help: str
+    samples: list[Sample]
+
+
+class RecordedEvent(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
+    """One observation of a node. io.raftd.Node.varlink lists the kinds and their fields."""
+
+    kind: str
+    time_ms: int
+    term: int
+    leader: str = ""
+    previous: str = ""
+    previous_term: int = 0
+    reason: str = ""
+    text: str = ""
+    silent: tuple[str, ...] = ()
+    duration_ms: int = 0
+    paused_ms: int = 0
+    boot: str = ""
+
+
+class MemberEvents(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The events of one member, oldest first, or why they are `missing`."""
+
+    node: str
+    events: tuple[RecordedEvent, ...]
+    missing: str = ""
+
 
 class QuorumReport(msgspec.Struct, frozen=True):
     """The voters before or after a membership change."""
@@ -97,7 +154,7 @@ class QuorumReport(msgspec.Struct, frozen=True):
     """How many more voters may fail."""
     caught_up: tuple[str, ...] | None = None
     """The responding voters that count as spares (raftd.node.admin.spares). None if that was not
-    examined, as by a leader of 0.6.0."""
+    examined."""
 
 
 class ChangeReport(msgspec.Struct, frozen=True):

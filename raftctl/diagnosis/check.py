@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import enum
-from typing import TYPE_CHECKING
 
 from raftctl.output import status_view
+from raftd.findings import Finding
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import findings
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Finding, Status
+from raftd.reports import ClusterStatus
 
 
 class State(enum.IntEnum):
@@ -23,25 +21,24 @@ class State(enum.IntEnum):
     UNKNOWN = 3
 
 
-def evaluate(status: Status) -> tuple[State, str]:
+def evaluate(status: ClusterStatus) -> tuple[State, str]:
     """Return the state of the cluster and a one-line explanation."""
-    all_findings = findings.of(status)
-    unmuted = [finding for finding in all_findings if not findings.is_muted(finding)]
+    unmuted = [finding for finding in status.findings if not finding.muted]
     if not unmuted:
-        return State.OK, _describe_healthy(status, muted=len(all_findings))
+        return State.OK, _describe_healthy(status, muted=len(status.findings))
     state = state_of(unmuted)
     message = findings.message(unmuted[0])
     if state is State.UNKNOWN:
         message = f"the state of services and jobs is unknown: {message}"
-    if len(unmuted) > 1 and status["writable"]:
+    if len(unmuted) > 1 and status.writable:
         message += f" (and {len(unmuted) - 1} more: see raftctl status)"
     return state, message
 
 
-def _describe_healthy(status: Status, *, muted: int) -> str:
+def _describe_healthy(status: ClusterStatus, *, muted: int) -> str:
     """Describe a cluster that has no findings except for `muted` warnings."""
-    message = f"{status.get('leader')} leads, the cluster tolerates {status_view.tolerated(status)}"
-    drained = [member["name"] for member in status["members"] if member.get("drained")]
+    message = f"{status.leader} leads, the cluster tolerates {status_view.tolerated(status)}"
+    drained = [member.name for member in status.members if member.drained]
     if drained:
         verb = "is" if len(drained) == 1 else "are"
         message += f"; {', '.join(drained)} {verb} drained"
@@ -58,9 +55,9 @@ def state_of(found: list[Finding]) -> State:
     state is UNKNOWN at best."""
     if any(findings.is_critical(each) for each in found):
         return State.CRITICAL
-    if any(each["code"] == "not-ready" for each in found):
+    if any(each.code == "not-ready" for each in found):
         return State.UNKNOWN
-    return State.OK if all(map(findings.is_muted, found)) else State.WARNING
+    return State.OK if all(each.muted for each in found) else State.WARNING
 
 
 def of_failure(failure: Failure) -> tuple[State, str]:

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
 
-from raftd.client.protocol import NODE
+from raftd.ha.cluster import node_calls
 from raftd.ha.cluster.session import Session
-from raftd.workloads.readiness import why_not_ready
 
 _PEER_TIMEOUT_MS = 500
 """How long the node waits for other members. A member that is down delays a command this long."""
@@ -23,19 +21,17 @@ class Contact:
 
     def __init__(self, session: Session) -> None:
         """Fetch the status. Raises Failure."""
-        reply = session.call(f"{NODE}.GetStatus", {"timeout_ms": _PEER_TIMEOUT_MS})
-        self.status: dict[str, Any] = reply["status"]
-        self._members = {member["name"]: member for member in self.status["members"]}
+        self.status = session.do(node_calls.status(_PEER_TIMEOUT_MS))
 
     def why_unconfirmed(self, node: str) -> str:
         """Return why the states that the node's agents have published may be outdated, or ""."""
-        member = self._members.get(node)
+        member = self.status.member(node)
         if member is None:
             return f"{node} is not a member"
         if self.is_partitioned(node):
             return f"the leader cannot reach {node}"
-        if reason := why_not_ready(member):
-            return f"{node} {reason}"
+        if member.why_not_ready:
+            return f"{node} {member.why_not_ready}"
         return ""
 
     def hints(self, unit: str, holder: str) -> Iterator[str]:
@@ -47,8 +43,8 @@ class Contact:
         """Return whether the node is running, but the leader cannot reach it."""
         if self._silence_ms(node) < _UNANSWERED_MS:
             return False
-        findings = self.status.get("findings", ())
-        return any(item["code"] == "link-down" and item["subject"] == node for item in findings)
+        findings = self.status.findings
+        return any(item.code == "link-down" and item.subject == node for item in findings)
 
     def misses_requests(self, node: str) -> bool:
         """Return whether the node is partitioned, or silent for longer than a session lasts."""
@@ -56,6 +52,7 @@ class Contact:
 
     def _silence_ms(self, node: str) -> int:
         """Return the time since the node last responded to the leader, or 0 if that is unknown."""
-        if not self.status["writable"] or node == self.status["leader"]:
+        member = self.status.member(node)
+        if member is None or not self.status.writable or node == self.status.leader:
             return 0
-        return self._members.get(node, {}).get("last_contact_ms") or 0
+        return member.last_contact_ms or 0

@@ -13,9 +13,9 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from shlex import quote
-from typing import TYPE_CHECKING
 
 from raftd.client.discovery import VARIABLE
+from raftd.findings import Finding
 from raftd.free_space import NO_INODES, lacks_inodes
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
@@ -24,9 +24,6 @@ from raftd.ha.cluster import discovery
 from raftd.ha.cluster.findings import is_critical, make
 from raftd.ha.cluster.session import Session
 from raftd.ha.systemd import services
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Finding
 
 SYSTEM_DIRECTORY = Path("/etc/raftd")
 _UNKNOWN = "in an unknown state"
@@ -73,7 +70,7 @@ def examine(file: Path, failure: Failure) -> Iterator[Finding]:
     reads_data = state not in {"activating", "deactivating", _UNKNOWN}
     file_findings = list(_files(name, file, reads_data=reads_data))
     yield from file_findings
-    if any(finding["code"] == "node-down" for finding in file_findings):
+    if any(finding.code == "node-down" for finding in file_findings):
         return
     if state == "inactive":
         cause, command = f"{unit} is stopped", f"systemctl start {quote(unit)}"

@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from raftctl.output import table
 from raftctl.output.table import Cell, Column, Paint
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Change, Quorum
+from raftd.reports import ChangeReport, QuorumReport
 
 _COLUMNS = (
     Column(""),
@@ -20,26 +16,26 @@ _COLUMNS = (
 )
 
 
-def lines(change: Change, width: int, paint: Paint) -> list[str]:
-    rows = [_row("before", change["before"]), _row("after", change["after"])]
-    warnings = [f"warning: {warning}" for warning in change["warnings"]]
+def lines(change: ChangeReport, width: int, paint: Paint) -> list[str]:
+    rows = [_row("before", change.before), _row("after", change.after)]
+    warnings = [f"warning: {warning}" for warning in change.warnings]
     return [*table.render(_COLUMNS, rows, width, paint), *warnings]
 
 
-def _row(title: str, side: Quorum) -> list[Cell]:
-    voters = side["voters"]
-    answering = len(side["answering"])
-    if answering < side["quorum"]:
+def _row(title: str, side: QuorumReport) -> list[Cell]:
+    voters = side.voters
+    answering = len(side.answering)
+    if answering < side.quorum:
         may_fail = "no quorum"
         look = "bad"
     else:
-        may_fail = str(side["may_fail"])
+        may_fail = str(side.may_fail)
         look = ""
     return [
         Cell(title),
         Cell(", ".join(voters)),
-        Cell(", ".join(side["learners"]) or "-"),
-        Cell(f"{side['quorum']} of {len(voters)}"),
+        Cell(", ".join(side.learners) or "-"),
+        Cell(f"{side.quorum} of {len(voters)}"),
         Cell(str(answering), look),
         Cell(may_fail, look),
     ]

@@ -7,7 +7,6 @@ one. In a cluster restored from a backup, indexes have 14 digits, and 80 columns
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from raftctl.output import table
 from raftctl.output.findings_view import look, mark
@@ -16,10 +15,8 @@ from raftctl.output.table import Cell, Column, Paint, Row
 from raftd.ha.base import formats
 from raftd.ha.base.text import clean
 from raftd.ha.cluster import findings
+from raftd.reports import ClusterStatus, MemberStatus
 from raftd.workloads.finding_codes import Blocks, Subject, kind_of
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Member, Status
 
 _Table = tuple[Sequence[Column], Sequence[Row]]
 _MEMBER = Column("MEMBER")
@@ -42,7 +39,7 @@ _PROCESS = (
 )
 
 
-def lines(status: Status, width: int, paint: Paint, now_ms: int) -> list[str]:
+def lines(status: ClusterStatus, width: int, paint: Paint, now_ms: int) -> list[str]:
     return [
         *_head(status, width, paint, now_ms),
         *_members(status, width, paint),
@@ -50,102 +47,101 @@ def lines(status: Status, width: int, paint: Paint, now_ms: int) -> list[str]:
     ]
 
 
-def leader(status: Status, now_ms: int) -> str:
+def leader(status: ClusterStatus, now_ms: int) -> str:
     """Describe the leader, its term, and when it was elected."""
-    name = status.get("leader")
+    name = status.leader
     if name is None:
-        return f"none known to {status['node']}, in term {status['term']}"
-    text = f"{name} in term {status['term']}"
-    since = status.get("leader_since_ms")
+        return f"none known to {status.node}, in term {status.term}"
+    text = f"{name} in term {status.term}"
+    since = status.leader_since_ms
     if since is not None:
         text += f", since {formats.moment(since)} ({formats.duration(now_ms - since)} ago)"
     return text
 
 
-def contact(member: Member, asked: str) -> Cell:
+def contact(member: MemberStatus, asked: str) -> Cell:
     """Return a cell that shows whether the member responds, and when it last did."""
-    if member["name"] == asked:
+    if member.name == asked:
         return Cell("this node")
-    age = member.get("last_contact_ms")
-    if member["reachable"]:
+    age = member.last_contact_ms
+    if member.reachable:
         return Cell("yes" if age is None else f"{formats.duration(age)} ago")
     return Cell("NO, never" if age is None else f"NO, {formats.duration(age)} ago", "bad")
 
 
-def role(member: Member) -> Cell:
-    name = member["role"]
-    membership = member.get("membership") or ("voter" if member["voter"] else "learner")
-    marks = [] if membership in {"voter", name} else [membership]
-    if member.get("drained"):
+def role(member: MemberStatus) -> Cell:
+    name = member.role
+    marks = [] if member.membership in {"voter", name} else [member.membership]
+    if member.drained:
         marks.append("drained")
     style = {"leader": "strong", "unknown": "bad"}.get(name, "")
     return Cell(f"{name} ({', '.join(marks)})" if marks else name, style)
 
 
-def _head(status: Status, width: int, paint: Paint, now_ms: int) -> list[str]:
-    quorum = f"a quorum is {status['quorum']} of {status['voters']} voters"
-    if status["writable"] and _subjects(status, "store-full"):
+def _head(status: ClusterStatus, width: int, paint: Paint, now_ms: int) -> list[str]:
+    quorum = f"a quorum is {status.quorum} of {status.voters} voters"
+    if status.writable and _subjects(status, "store-full"):
         writable = Cell("yes, but puts are refused because the store is full", "bad")
-    elif status["writable"]:
+    elif status.writable:
         writable = Cell("yes", "good")
     else:
-        writable = Cell(f"NO: {status.get('reason') or 'the node reports no reason'}", "bad")
-    if status.get("joint"):
+        writable = Cell(f"NO: {status.reason or 'the node reports no reason'}", "bad")
+    if status.joint:
         quorum += "; the membership is changing"
     answers = [
         ("Can write", writable),
-        ("Leader", Cell(leader(status, now_ms), "" if status.get("leader") else "bad")),
+        ("Leader", Cell(leader(status, now_ms), "" if status.leader else "bad")),
         ("Tolerates", Cell(f"{tolerated(status)} ({quorum})")),
         ("Safe to stop", _safe_to_stop(status)),
         *_cautions(status),
-        ("Seen by", Cell(f"{status['node']} ({status['role']})")),
-        ("Cluster", Cell(status["cluster_id"])),
+        ("Seen by", Cell(f"{status.node} ({status.role})")),
+        ("Cluster", Cell(status.cluster_id)),
     ]
-    if not status["members"] or status.get("removed"):  # this node cannot know these answers
+    if not status.members or status.removed:  # this node cannot know these answers
         del answers[1:4]
-    if grace_ms := status.get("grace_ms"):
+    if grace_ms := status.grace_ms:
         delay = f"up to {formats.duration(grace_ms)} slower than usual"
         answers.append(("Failover", Cell(f"{delay}, after a restart or a change of voters")))
-    if wait_ms := status.get("restore_wait_ms"):
+    if wait_ms := status.restore_wait_ms:
         left = formats.duration(wait_ms)
         answers.append(("Restore", Cell(f"services and leases wait for another {left}", "strong")))
     return table.fields(answers, width, paint)
 
 
-def tolerated(status: Status) -> str:
-    count = status["failures_tolerated"]
+def tolerated(status: ClusterStatus) -> str:
+    count = status.failures_tolerated
     return f"{count or 'no'} more failure{'' if count == 1 else 's'}"
 
 
-def _safe_to_stop(status: Status) -> Cell:
-    if not status["writable"]:
+def _safe_to_stop(status: ClusterStatus) -> Cell:
+    if not status.writable:
         return Cell("-")
-    needed = status["must_not_stop"]
+    needed = status.must_not_stop
     if not needed:
         return Cell("any one node")
-    others = [member["name"] for member in status["members"] if member["name"] not in needed]
+    others = [member.name for member in status.members if member.name not in needed]
     free = f"only {' or '.join(others)}" if others else "no node"
     if lost := _subjects(status, "data-deleted"):
         why = f"data files were deleted on {', '.join(lost)}"
-    elif status["failures_tolerated"] and set(needed) <= set(_subjects(status, "next-start-fails")):
+    elif status.failures_tolerated and set(needed) <= set(_subjects(status, "next-start-fails")):
         why = f"{', '.join(needed)} would not start again"
     else:
         why = f"a quorum needs {', '.join(needed)}"
     return Cell(f"{free}: {why}", "strong")
 
 
-def _subjects(status: Status, code: str) -> list[str]:
-    return [finding["subject"] for finding in findings.of(status) if finding["code"] == code]
+def _subjects(status: ClusterStatus, code: str) -> list[str]:
+    return [finding.subject for finding in status.findings if finding.code == code]
 
 
-def _cautions(status: Status) -> list[tuple[str, Cell]]:
+def _cautions(status: ClusterStatus) -> list[tuple[str, Cell]]:
     """Return a line about the services and disks that need a host which the quorum could spare."""
     at_risk = []
-    for finding in findings.of(status):
-        kind = kind_of(finding["code"])
+    for finding in status.findings:
+        kind = kind_of(finding.code)
         is_workload = kind.subject in {Subject.UNIT, Subject.DISK}
         if is_workload and kind.blocks is Blocks.INVOLVED_HOSTS:
-            at_risk.append(finding["subject"])
+            at_risk.append(finding.subject)
     if not at_risk:
         return []
     names = ", ".join(dict.fromkeys(at_risk))
@@ -156,11 +152,11 @@ def _cautions(status: Status) -> list[tuple[str, Cell]]:
     return [("Caution", Cell(text, "bad"))]
 
 
-def _members(status: Status, width: int, paint: Paint) -> list[str]:
-    members = status["members"]
+def _members(status: ClusterStatus, width: int, paint: Paint) -> list[str]:
+    members = status.members
     if not members:
         return []
-    names = [Cell(member["name"]) for member in members]
+    names = [Cell(member.name) for member in members]
     following = _FOLLOWING, [_following(member, status) for member in members]
     log = _LOG, [_log(member) for member in members]
     process = _PROCESS, [_process(member) for member in members]
@@ -192,35 +188,31 @@ def _joined(names: Sequence[Cell], *parts: _Table) -> _Table:
     return heads, rows
 
 
-def _following(member: Member, status: Status) -> Row:
-    term = member.get("term")
-    match, behind = member.get("match_index"), member.get("behind")
-    if not match and not member["reachable"]:
-        match = behind = None  # nodes up to 0.6.0 report 0 if the leader does not know it
+def _following(member: MemberStatus, status: ClusterStatus) -> Row:
     return [
         role(member),
-        contact(member, status["node"]),
-        Cell(_number(term), "bad" if term not in {None, status["term"]} else ""),
-        Cell(_number(match)),
-        Cell(_number(behind), "strong" if behind else ""),
+        contact(member, status.node),
+        Cell(_number(member.term), "bad" if member.term not in {None, status.term} else ""),
+        Cell(_number(member.match_index)),
+        Cell(_number(member.behind), "strong" if member.behind else ""),
     ]
 
 
-def _log(member: Member) -> Row:
-    first, last = member.get("first_index"), member.get("last_index")
+def _log(member: MemberStatus) -> Row:
+    first, last = member.first_index, member.last_index
     return [
         Cell("-" if first is None or last is None else formats.span(first, last)),
-        Cell(_number(member.get("applied_index"))),
-        Cell(_number(member.get("snapshot_index") or None)),
+        Cell(_number(member.applied_index)),
+        Cell(_number(member.snapshot_index or None)),
     ]
 
 
-def _process(member: Member) -> Row:
-    disk, uptime = member.get("disk_used_bytes"), member.get("uptime_ms")
+def _process(member: MemberStatus) -> Row:
+    disk, uptime = member.disk_used_bytes, member.uptime_ms
     return [
         Cell("-" if disk is None else formats.size(disk)),
         Cell("-" if uptime is None else formats.duration(uptime)),
-        Cell(member.get("version") or "-"),
+        Cell(member.version or "-"),
     ]
 
 
@@ -228,10 +220,10 @@ def _number(value: int | None) -> str:
     return "-" if value is None else str(value)
 
 
-def _problems(status: Status, width: int, paint: Paint) -> list[str]:
+def _problems(status: ClusterStatus, width: int, paint: Paint) -> list[str]:
     problems = [
-        (clean(each["subject"]), Cell(mark(each) + each["cause"], look(each)))
-        for each in sorted(findings.of(status), key=findings.is_muted)
+        (clean(each.subject), Cell(mark(each) + each.cause, look(each)))
+        for each in sorted(status.findings, key=lambda finding: finding.muted)
         if not findings.is_about_writing(each)  # already shown in the first line
     ]
     if not problems:

@@ -8,6 +8,7 @@ import sys
 from typing import Any
 
 import click
+import msgspec
 
 from raftctl.commands.cluster.clients_ca import ca
 from raftctl.commands.cluster.clients_key import key
@@ -18,11 +19,11 @@ from raftctl.parsing import arguments, pem_file
 from raftctl.parsing.completion import complete_clients, complete_files, complete_keys
 from raftctl.parsing.options import Group, pass_session
 from raftd import pem
-from raftd.client.protocol import NODE
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean, readable
-from raftd.ha.cluster import encoding
+from raftd.ha.cluster import node_calls
+from raftd.ha.cluster.node_calls import Client, WantedClient
 
 _HEADS = (Column("CLIENT"), Column("CREDENTIALS"), Column("RIGHTS"))
 _MAX_INPUT_BYTES = 4096
@@ -60,14 +61,13 @@ def list_clients(session: CommandSession, stale: bool) -> None:
 
     Certificates are identified by the first digits of their SHA-256 fingerprint.
     """
-    parameters = {"stale": stale, "timeout_ms": session.timeout_ms}
-    found = session.call(f"{NODE}.ListClients", parameters)["clients"]
+    found = session.do(node_calls.clients(stale=stale))
     printer = session.printer
     if session.json:
         for each in found:
             printer.json(_as_json(each))
     elif found:
-        rows = [[Cell(e["name"]), Cell(_credentials(e)), Cell(_rights(e))] for e in found]
+        rows = [[Cell(e.name), Cell(_credentials(e)), Cell(_rights(e))] for e in found]
         printer.lines(table.render(_HEADS, rows, printer.columns, printer.paint))
     else:
         printer.lines(["no clients are configured"])
@@ -158,30 +158,30 @@ def add(
     if password and file == "-":
         raise click.UsageError("Standard input is used for the password: specify FILE as a path.")
     certificates = None if file is None else _certificates_in(file)
-    parameters: dict[str, Any] = {
-        "name": name,
-        "certificates": certificates,
-        "all": everything,
-        "read": [encoding.wire(os.fsencode(prefix)) for prefix in read],
-        "write": [encoding.wire(os.fsencode(prefix)) for prefix in write],
-        "timeout_ms": session.timeout_ms,
-    }
-    if password is not None:  # a node of raftd 0.2 refuses parameters that it does not know
-        parameters["password"] = _read_password(name) if password else ""
-    if common_name:
-        parameters["common_name"] = True
-    if if_changed:
-        parameters["if_changed"] = True
-    answer = session.call(f"{NODE}.AddClient", parameters, changes=True)
-    client = answer.pop("client")
-    answer["warnings"] += _password_warnings(parameters.get("password", ""))
-    for warning in answer["warnings"]:
+    new_password = None
+    if password is not None:
+        new_password = _read_password(name) if password else ""
+    wanted = WantedClient(
+        name=name,
+        all=everything,
+        read=tuple(map(os.fsencode, read)),
+        write=tuple(map(os.fsencode, write)),
+        certificates=certificates,
+        password=new_password,
+        common_name=common_name,
+        if_changed=if_changed,
+    )
+    added = session.do(node_calls.add_client(wanted))
+    client = added.client
+    warnings = [*added.warnings, *_password_warnings(new_password or "")]
+    for warning in warnings:
         _warn(warning)
     if session.json:
-        session.printer.json(_as_json(client) | answer)
+        outcome = {"existed": added.existed, "changed": added.changed, "warnings": warnings}
+        session.printer.json(_as_json(client) | outcome)
     else:
-        done = "updated" if answer["existed"] else "added"
-        if if_changed and not answer["changed"]:
+        done = "updated" if added.existed else "added"
+        if if_changed and not added.changed:
             done = "unchanged"
         session.printer.lines([clean(f"{done} {name} ({_credentials(client)}): {_rights(client)}")])
 
@@ -224,20 +224,17 @@ def remove(session: CommandSession, /, name: str) -> None:
     The client's connections are closed, its tokens are revoked, and its leases expire. Keys that
     are not attached to those leases are kept.
 
-    Once this command has returned, no node accepts the client's writes or keep-alives. During an
-    upgrade to 0.4.0, a warning lists the members that may still accept them. A node that cannot
-    reach the leader continues to serve stale data to the client until the node catches up.
+    Once this command has returned, no node accepts the client's writes or keep-alives. A node that
+    cannot reach the leader continues to serve stale data to the client until the node catches up.
     """
-    parameters = {"name": name, "timeout_ms": session.timeout_ms}
-    answer = session.call(f"{NODE}.RemoveClient", parameters, changes=True)
-    if not answer["existed"]:
+    removed = session.do(node_calls.remove_client(name))
+    if not removed.existed:
         message = f'client "{name}" does not exist: run `raftctl clients` to list the clients'
         raise Failure(message, ExitCode.NOT_FOUND)
-    warnings = answer.get("warnings", [])  # a node of 0.3.0 has none
-    for warning in warnings:
+    for warning in removed.warnings:
         _warn(warning)
     if session.json:
-        session.printer.json({"name": name, "removed": True, "warnings": warnings})
+        session.printer.json({"name": name, "removed": True, "warnings": removed.warnings})
     else:
         session.printer.lines([f"removed {clean(name)}"])
 
@@ -246,30 +243,34 @@ def _warn(message: str) -> None:
     print(f"raftctl: warning: {clean(message)}", file=sys.stderr)
 
 
-def _credentials(client: dict[str, Any]) -> str:
-    found = [each[:16] for each in client["fingerprints"]]
-    if client.get("common_name", not found):
+def _credentials(client: Client) -> str:
+    found = [each[:16] for each in client.fingerprints]
+    if client.common_name:
         found.append("by common name")
-    if client.get("password"):
+    if client.password:
         found.append("password")
     return ", ".join(found)
 
 
-def _rights(client: dict[str, Any]) -> str:
+def _prefixes(client: Client) -> dict[str, tuple[bytes, ...]]:
+    return {"write": client.write, "read": client.read}
+
+
+def _rights(client: Client) -> str:
     rights = (
-        f"{verb} {readable(encoding.from_wire(prefix)) or '(all keys)'}"
-        for verb in ("write", "read")
-        for prefix in client[verb]
+        f"{verb} {readable(prefix) or '(all keys)'}"
+        for verb, prefixes in _prefixes(client).items()
+        for prefix in prefixes
     )
-    return "all" if client["all"] else ", ".join(rights) or "none"
+    return "all" if client.all else ", ".join(rights) or "none"
 
 
-def _as_json(client: dict[str, Any]) -> dict[str, Any]:
+def _as_json(client: Client) -> dict[str, Any]:
     """Return a client as JSON. Like keys, prefixes are text if they are UTF-8, and else base64."""
-    found = dict(client)
-    for verb in ("read", "write"):
+    found: dict[str, Any] = msgspec.to_builtins(client)
+    for verb, prefixes in _prefixes(client).items():
         try:
-            found[verb] = [encoding.from_wire(each).decode() for each in client[verb]]
+            found[verb] = [prefix.decode() for prefix in prefixes]
         except UnicodeDecodeError:
             found[f"{verb}_base64"] = found.pop(verb)
     return found

@@ -5,14 +5,15 @@ from __future__ import annotations
 import sys
 
 import click
+import msgspec
 
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.options import Command, pass_session
 from raftd.client import calls
-from raftd.client.protocol import NODE
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
+from raftd.ha.cluster import node_calls
 from raftd.ha.cluster.keys import below
 from raftd.workloads.keys import ETCD_EXPORTED, ETCD_PORTS
 
@@ -26,14 +27,9 @@ def ca(session: CommandSession) -> None:
     file /var/lib/raftd-ca/NODE.pem, which the node keeps current. Give all others a new bundle
     after each membership change. The status warns while root's last export lacks a member.
     """
-    answer = session.call(f"{NODE}.ListAuthorities", {"timeout_ms": session.timeout_ms})
-    authorities = []
-    members_without_ca = []
-    for authority in answer["authorities"]:
-        if authority.get("certificate"):
-            authorities.append(authority)
-        else:
-            members_without_ca.append(authority["member"])
+    listed = session.do(node_calls.authorities())
+    authorities = [authority for authority in listed if authority.certificate]
+    members_without_ca = [authority.member for authority in listed if not authority.certificate]
     why = "a node generates one when it starts with an https:// address and no cert_file in [etcd]"
     if not authorities:
         message = f"no member has a CA certificate: {why}; with cert_file, use your own CA"
@@ -41,14 +37,16 @@ def ca(session: CommandSession) -> None:
     if members_without_ca:
         warning = f"this file has no CA certificate for {', '.join(members_without_ca)}: {why}"
         print(f"raftctl: warning: {clean(warning)}", file=sys.stderr)
-    for authority in authorities:
-        if session.json:
-            session.printer.json(authority)
-        else:
-            session.printer.lines(map(clean, authority["certificate"].splitlines()))
+    certificates = [authority.certificate for authority in listed if authority.certificate]
+    if session.json:
+        for authority in authorities:
+            session.printer.json(msgspec.to_builtins(authority))
+    else:
+        for certificate in certificates:
+            session.printer.lines(map(clean, certificate.splitlines()))
     session.printer.flush()  # a bundle that could not be written is no export
     try:
-        bundle = "".join(authority["certificate"] for authority in authorities)
+        bundle = "".join(certificates)
         if not sys.stdout.isatty() and bundle not in below(session, ETCD_EXPORTED).values():
             session.do(calls.put(ETCD_EXPORTED, bundle, None))
     except Failure as failure:
@@ -60,7 +58,7 @@ def reminder(session: CommandSession) -> dict[str, str]:
     """Return the advice for a membership change, if there is a bundle. This needs no quorum."""
     advice = "afterwards, update etcd clients' host lists and CA bundles (`raftctl clients ca`)"
     try:
-        ports = below(session, ETCD_PORTS, {"stale": True}).values()
+        ports = below(session, ETCD_PORTS, stale=True).values()
     except Failure:
         return {}
     return {"etcd_clients": advice} if any("BEGIN CERTIFICATE" in each for each in ports) else {}

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING
 
 import click
 
@@ -11,13 +10,9 @@ from raftctl.output import status_view
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.completion import complete_members
 from raftctl.parsing.options import Group, pass_session
-from raftd.client.protocol import NODE
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.text import clean
-from raftd.ha.cluster.session import fetch_status
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Status
+from raftd.ha.cluster import node_calls
 
 _EXAMPLES = """
 raftctl leader
@@ -47,17 +42,19 @@ def show(session: CommandSession) -> int:
 
 
 def _show(session: CommandSession) -> int:
-    answer = fetch_status(session)
-    name = answer.get("leader")
+    status = session.do(node_calls.status())
     if session.json:
-        since = answer.get("leader_since_ms")
-        found = {"leader": name, "term": answer["term"], "leader_since_ms": since}
-        session.printer.json(found | {"node": answer["node"]})
+        found = {
+            "leader": status.leader,
+            "term": status.term,
+            "leader_since_ms": status.leader_since_ms,
+            "node": status.node,
+        }
+        session.printer.json(found)
     else:
-        status: Status = answer  # type: ignore[assignment]
         now_ms = time.time_ns() // 1_000_000
         session.printer.lines([clean(status_view.leader(status, now_ms))])
-    return ExitCode.NO_QUORUM if name is None else ExitCode.OK
+    return ExitCode.NO_QUORUM if status.leader is None else ExitCode.OK
 
 
 @leader.command(examples=_TRANSFERS)
@@ -70,11 +67,8 @@ def transfer(session: CommandSession, name: str | None) -> None:
     command waits until the transfer is complete. It is not an error if NAME is already the leader.
     Writes are delayed during the transfer, but none are lost.
     """
-    parameters: dict[str, str | int] = {"timeout_ms": session.timeout_ms}
-    if name is not None:
-        parameters["name"] = name
-    answer = session.call(f"{NODE}.TransferLeadership", parameters, changes=True)
+    new_leader = session.do(node_calls.transfer_leadership(name))
     if session.json:
-        session.printer.json({"leader": answer["leader"]})
+        session.printer.json({"leader": new_leader})
     else:
-        session.printer.lines([clean(f"{answer['leader']} is now the leader")])
+        session.printer.lines([clean(f"{new_leader} is now the leader")])

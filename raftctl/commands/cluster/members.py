@@ -2,28 +2,30 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 import click
+import msgspec
 
-from raftctl.commands.cluster import clients_ca, members_keys, members_single, members_units
-from raftctl.output import change_view, status_view, table
+from raftctl.commands.cluster import (
+    members_calls,
+    members_change,
+    members_keys,
+    members_single,
+)
+from raftctl.commands.cluster.members_calls import ChangeRequest
+from raftctl.output import status_view, table
 from raftctl.output.command_session import CommandSession
 from raftctl.output.table import Cell, Column
 from raftctl.parsing import pem_file
 from raftctl.parsing.completion import complete_members
 from raftctl.parsing.options import Group, pass_session
 from raftd import pem
-from raftd.client.protocol import NODE
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
-from raftd.ha.cluster.session import fetch_status
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Change
+from raftd.ha.cluster import node_calls
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -61,17 +63,17 @@ def list_members(session: CommandSession) -> None:
 
 
 def _show(session: CommandSession) -> None:
-    status = fetch_status(session)
-    found = sorted(status["members"], key=lambda member: member["name"])
+    status = session.do(node_calls.status())
+    found = sorted(status.members, key=lambda member: member.name)
     if session.json:
-        session.printer.json({"members": found})
+        session.printer.json({"members": msgspec.to_builtins(found)})
         return
     rows = [
         [
-            Cell(member["name"]),
-            Cell(member["address"] or "-"),
+            Cell(member.name),
+            Cell(member.address or "-"),
             status_view.role(member),
-            status_view.contact(member, status["node"]),
+            status_view.contact(member, status.node),
         ]
         for member in found
     ]
@@ -102,7 +104,9 @@ def _changes(command: F) -> F:
 )
 @_changes
 @pass_session
-def add(session: CommandSession, /, name: str, address: str, voter: bool, **options: bool) -> None:
+def add(
+    session: CommandSession, /, name: str, address: str, voter: bool, dry_run: bool, force: bool
+) -> None:
     """Add a new member at ADDRESS.
 
     If the members have their own keys, ADDRESS is HOST or HOST:PORT, and the command prints a join
@@ -118,11 +122,14 @@ def add(session: CommandSession, /, name: str, address: str, voter: bool, **opti
     A single node without an address cannot add members. There, the command prints the `raftd init`
     command that grows the node into a cluster.
     """
-    done = "added {name}; it becomes a voter when it is running and has caught up"
+    done = f"added {name}; it becomes a voter when it is running and has caught up"
     if not voter:
-        done = "added {name} as a learner"
+        done = f"added {name} as a learner"
+    request = ChangeRequest(
+        "add", name, address=address, learner=not voter, dry_run=dry_run, force=force
+    )
     try:
-        _change(session, "add", name, done, address=address, learner=not voter, **options)
+        members_change.run(session, request, done)
     except Failure as failure:
         is_refused = failure.code in {ExitCode.USAGE, ExitCode.REFUSED}
         if is_refused and (advice := members_single.advice(session, name, address, voter=voter)):
@@ -134,28 +141,30 @@ def add(session: CommandSession, /, name: str, address: str, voter: bool, **opti
 @click.argument("name", shell_complete=complete_members)
 @_changes
 @pass_session
-def promote(session: CommandSession, /, name: str, **options: bool) -> None:
+def promote(session: CommandSession, /, name: str, dry_run: bool, force: bool) -> None:
     """Promote a learner to a voter once it has caught up."""
-    _change(session, "promote", name, "{name} becomes a voter when it has caught up", **options)
+    request = ChangeRequest("promote", name, dry_run=dry_run, force=force)
+    members_change.run(session, request, f"{name} becomes a voter when it has caught up")
 
 
 @members.command(examples="raftctl members demote node3")
 @click.argument("name", shell_complete=complete_members)
 @_changes
 @pass_session
-def demote(session: CommandSession, /, name: str, **options: bool) -> None:
+def demote(session: CommandSession, /, name: str, dry_run: bool, force: bool) -> None:
     """Demote a voter to a learner.
 
     The member continues to replicate all data, but no longer votes.
     """
-    _change(session, "demote", name, "{name} is a learner", **options)
+    request = ChangeRequest("demote", name, dry_run=dry_run, force=force)
+    members_change.run(session, request, f"{name} is a learner")
 
 
 @members.command(examples=_REMOVE)
 @click.argument("name", shell_complete=complete_members)
 @_changes
 @pass_session
-def remove(session: CommandSession, /, name: str, **options: bool) -> None:
+def remove(session: CommandSession, /, name: str, dry_run: bool, force: bool) -> None:
     """Remove a member from the cluster.
 
     The member can be running or down. If it is the leader, it transfers leadership. If the members
@@ -168,7 +177,8 @@ def remove(session: CommandSession, /, name: str, **options: bool) -> None:
     The member's data directory cannot be reused. To bring the node back, add it again and start it
     with an empty data directory.
     """
-    _change(session, "remove", name, "{name} is removed", **options)
+    request = ChangeRequest("remove", name, dry_run=dry_run, force=force)
+    members_change.run(session, request, f"{name} is removed")
 
 
 @members.command(examples="raftctl members replace node3 node4 host4")
@@ -177,7 +187,9 @@ def remove(session: CommandSession, /, name: str, **options: bool) -> None:
 @click.argument("address")
 @_changes
 @pass_session
-def replace(session: CommandSession, /, old: str, new: str, address: str, **options: bool) -> None:
+def replace(
+    session: CommandSession, /, old: str, new: str, address: str, dry_run: bool, force: bool
+) -> None:
     """Replace the member OLD with NEW at ADDRESS.
 
     If the members have their own keys, ADDRESS is HOST or HOST:PORT, and the command prints a join
@@ -190,8 +202,9 @@ def replace(session: CommandSession, /, old: str, new: str, address: str, **opti
     NEW starts as a learner. When it has caught up, a single membership change promotes NEW to a
     voter and removes OLD.
     """
-    done = f"added {new}; it replaces {{name}} when it is running and has caught up"
-    _change(session, "replace", old, done, new_name=new, address=address, **options)
+    done = f"added {new}; it replaces {old} when it is running and has caught up"
+    request = ChangeRequest("replace", old, new, address, dry_run=dry_run, force=force)
+    members_change.run(session, request, done)
 
 
 @members.command("set-address", examples=_SET_ADDRESS)
@@ -199,7 +212,9 @@ def replace(session: CommandSession, /, old: str, new: str, address: str, **opti
 @click.argument("address")
 @_changes
 @pass_session
-def set_address(session: CommandSession, /, name: str, address: str, **options: bool) -> None:
+def set_address(
+    session: CommandSession, /, name: str, address: str, dry_run: bool, force: bool
+) -> None:
     """Change the address of a member.
 
     ADDRESS is HOST, HOST:PORT, tls+tcp://HOST:PORT or tcp://HOST:PORT. If you omit the scheme or
@@ -209,8 +224,9 @@ def set_address(session: CommandSession, /, name: str, address: str, **options: 
     The node listens on the address in its own configuration file. Edit that file first, then run
     this command, and then restart the node. A node that already runs at ADDRESS needs no restart.
     """
-    done = f"the other nodes now connect to {{name}} at {address}"
-    _change(session, "set_address", name, done, address=address, **options)
+    done = f"the other nodes now connect to {name} at {address}"
+    request = ChangeRequest("set_address", name, address=address, dry_run=dry_run, force=force)
+    members_change.run(session, request, done)
 
 
 @members.command(examples="raftctl members revoke /etc/raftd/tls/crl.pem")
@@ -226,10 +242,9 @@ def revoke(session: CommandSession, /, file: str) -> None:
     """
     remedy = "specify the file crl.pem that `raftd certificates --revoke` writes"
     revoked = pem_file.read(file, pem.REVOCATION_LIST, remedy, ExitCode.REFUSED)
-    parameters = {"revoked": revoked, "timeout_ms": session.timeout_ms}
-    answer = session.call(f"{NODE}.RevokeCertificates", parameters, changes=True)
+    index = session.do(members_calls.revoke_certificates(revoked))
     if session.json:
-        session.printer.json(answer)
+        session.printer.json({"index": index})
     else:
         session.printer.lines([f"all nodes reject the revoked certificates in {clean(file)}"])
 
@@ -237,80 +252,3 @@ def revoke(session: CommandSession, /, file: str) -> None:
 members.add_command(members_keys.token)
 members.add_command(members_keys.renew)
 members.add_command(members_keys.own_keys)
-
-
-def _request(action: str, name: str, parameters: dict[str, Any]) -> tuple[str, dict[str, Any]]:
-    """Return the method to call and its parameters. An address without a scheme gets a token."""
-    given = {key: value for key, value in parameters.items() if value not in {None, False}}
-    if action not in {"add", "replace"} or "://" in given["address"]:
-        return "ChangeMembers", {"action": action, "name": name, **given}
-    if action == "replace":
-        given["replaces"], name = name, given.pop("new_name")
-    return "InviteMember", {"name": name, **given}
-
-
-def _change(session: CommandSession, action: str, name: str, done: str, **parameters: Any) -> None:
-    method, given = _request(action, name, parameters)
-
-    def call(**more: bool) -> dict[str, Any]:
-        asked = {"timeout_ms": session.timeout_ms, **given, **more}
-        return session.call(f"{NODE}.{method}", asked, changes=not asked.get("dry_run"))
-
-    queued = members_units.queued_by(session, name) if action in {"remove", "replace"} else {}
-    units = {unit: holder for unit, holder in queued.items() if holder.node == name}
-    moves = bool(units) and action == "remove" and not parameters["dry_run"]
-    may_wait = action != "set_address" and not parameters["dry_run"]
-    pending = members_units.pending_failovers(session) if may_wait else {}
-    if (moves or pending) and _would_succeed(call(dry_run=True), force=parameters["force"]):
-        holders = members_units.await_failovers(session, pending) if pending else {}
-        units = {unit: holders.get(unit, holder) for unit, holder in units.items()}
-        units = members_units.move_away(session, name, units) if moves else units
-    manual_steps = members_units.manual_steps(session, name, units)
-    reminder = clients_ca.reminder(session) if action in {"add", "remove", "replace"} else {}
-    answer = call()
-    change: Change = answer["report"]
-    is_removed = action == "remove" and change.get("index") is not None
-    if is_removed and queued:
-        members_units.dequeue(session, name)
-    more: dict[str, Any] = {"next_step": members_units.cleanup(name, queued)} if is_removed else {}
-    more |= reminder if change.get("index") or not change.get("refused") else {}
-    if session.json:
-        more |= {"token": answer["token"]} if "token" in answer else {}
-        if units:
-            more["units"] = [
-                {"unit": u, "node": c.node, "state": c.state} for u, c in units.items()
-            ]
-        session.printer.json({**change, **more})
-    elif change["already"]:
-        session.printer.lines([clean(f"nothing to do: {change.get('refused')}")])
-    else:
-        notes = members_units.describe(name, units, is_removed=is_removed)
-        notes += [*manual_steps, *more.values()]
-        # Only the file for the new host goes to standard output, so that `>` can save it.
-        say = _to_stderr if action in {"add", "replace"} else session.printer.lines
-        say(_lines(session, change, notes, done.format(name=name)))
-        if file := change.get("configuration_file"):
-            session.printer.text(file)
-        if token := answer.get("token"):
-            members_keys.print_token(session, given["name"], token)
-    refused = change.get("refused")
-    if refused and change.get("index") is None and not change["already"]:
-        insist = "; use --force to override" if change["forcible"] else ""
-        raise Failure(f"refused: {refused}{insist}", ExitCode.REFUSED)
-
-
-def _would_succeed(answer: dict[str, Any], *, force: bool) -> bool:
-    trial: Change = answer["report"]
-    return not trial.get("refused") or (force and trial["forcible"])
-
-
-def _lines(session: CommandSession, change: Change, notes: list[str], done: str) -> list[str]:
-    lines = [*change_view.lines(change, session.printer.columns, session.printer.paint), *notes]
-    if change.get("index") is not None:
-        return [*lines, clean(done)]
-    return lines if change.get("refused") else [*lines, "nothing was changed (--dry-run)"]
-
-
-def _to_stderr(lines: list[str]) -> None:
-    for line in lines:
-        print(line, file=sys.stderr)

@@ -5,11 +5,12 @@ from __future__ import annotations
 import sys
 
 import click
+import msgspec
 
+from raftctl.commands.cluster import members_calls
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.completion import complete_members
 from raftctl.parsing.options import Command, pass_session
-from raftd.client.protocol import NODE
 from raftd.ha.base.text import clean
 
 
@@ -25,15 +26,14 @@ def token(session: CommandSession, /, name: str) -> None:
     current certificates of the other members, and does not require a quorum. Use it to reconnect a
     node that was offline while all other members were replaced.
     """
-    parameters = {"name": name, "timeout_ms": session.timeout_ms}
-    answer = session.call(f"{NODE}.NewToken", parameters, changes=True)
+    answer = session.do(members_calls.new_token(name))
     if session.json:
-        session.printer.json(answer)
+        session.printer.json(msgspec.to_builtins(answer))
         return
-    if answer["joined"]:
+    if answer.joined:
         only = "has already joined: this token only updates its list of certificates"
         print(clean(name), only, file=sys.stderr)
-    print_token(session, name, answer["token"])
+    print_token(session, name, answer.token)
 
 
 def print_token(session: CommandSession, name: str, text: str) -> None:
@@ -63,18 +63,16 @@ def own_keys(session: CommandSession) -> None:
     Afterwards, new hosts join with a token, and `members remove` revokes a host's access. The
     migration cannot be undone.
 
-    All members must have tls+tcp:// addresses and run raftd 0.2.0 or later. The CA's private key
-    (ca.key) is not required.
+    All members must have tls+tcp:// addresses. The CA's private key (ca.key) is not required.
     """
     _renew(session, first=True)
 
 
 def _renew(session: CommandSession, *, first: bool) -> None:
-    parameters = {"first": first, "timeout_ms": session.timeout_ms}
-    answer = session.call(f"{NODE}.RenewKeys", parameters, changes=True)
+    answer = session.do(members_calls.renew_keys(first=first))
     if session.json:
-        session.printer.json(answer)
-    elif answer.get("index") is None:
+        session.printer.json(msgspec.to_builtins(answer))
+    elif answer.index is None:
         session.printer.lines(
             ["nothing to do: the members already have their own keys, or are generating them"]
         )

@@ -7,7 +7,8 @@ import shlex
 import socket
 
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster.session import Session, fetch_status
+from raftd.ha.cluster import node_calls
+from raftd.ha.cluster.session import Session
 
 _NAME = r"[A-Za-z0-9_][A-Za-z0-9._-]{0,62}"
 _ADDRESS = r"(?:(?:tls\+)?tcp://)?(?:(?:([\w.-]+)|\[(.+)\])(?::\d{1,5})?|((?:\w*:){2,}\w*))"
@@ -22,12 +23,12 @@ def advice(session: Session, name: str, address: str, *, voter: bool) -> str | N
     if parts is None or not re.fullmatch(_NAME, name):
         return None
     try:
-        members = fetch_status(session)["members"]
+        members = session.do(node_calls.status()).members
     except Failure:
         return None
-    if len(members) != 1 or members[0]["address"]:
+    if len(members) != 1 or members[0].address:
         return None
-    own = members[0]["name"]
+    own = members[0].name
     if name == own:
         return f"{own} is the name of this node; choose another name for the new member"
     new = f"{name}={address}"

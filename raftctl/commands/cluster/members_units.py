@@ -17,12 +17,12 @@ from shlex import quote
 
 from raftctl.diagnosis.switchover_warnings import SwitchoverWarnings
 from raftd.client import calls
-from raftd.client.values import Compare, Delete, Put, Txn
+from raftd.client.values import Delete, Put, Txn
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
-from raftd.ha.cluster import records, survey
-from raftd.ha.cluster.session import Session, fetch_status
+from raftd.ha.cluster import conditional, lease_calls, node_calls, records, survey
+from raftd.ha.cluster.session import Session
 from raftd.ha.cluster.survey import Survey
 from raftd.workloads import vetoes
 from raftd.workloads.condition import Service
@@ -77,8 +77,8 @@ def await_failovers(session: Session, pending: Holders) -> Holders:
     """Wait a limited time for the pending failovers, and return all holders afterwards."""
     try:
         ids = {holder.lease for holder in pending.values()}
-        leases = survey.leases(session)
-        ttls_s = [leases[lease]["ttl_ms"] / 1000 for lease in ids if lease in leases]
+        leases = session.do(lease_calls.leases(stale=True))
+        ttls_s = [leases[lease].ttl_ms / 1000 for lease in ids if lease in leases]
         seconds = session.timeout or max(MOVE_TIMEOUT_S, 2 * max(ttls_s, default=0))
         what = f"waiting up to {seconds:g} s for {', '.join(pending)} to fail over"
         print(clean(f"{what}, because a membership change would delay that"), file=sys.stderr)
@@ -92,7 +92,7 @@ def await_failovers(session: Session, pending: Holders) -> Holders:
 
 
 def _answering(session: Session) -> set[str]:
-    return {member["name"] for member in fetch_status(session)["members"] if member["reachable"]}
+    return session.do(node_calls.status()).responding
 
 
 def dequeue(session: Session, node: str) -> None:
@@ -103,8 +103,7 @@ def dequeue(session: Session, node: str) -> None:
             leases = [standby.lease for standby in standbys if standby.node == node]
             places = [Delete(place_of(unit, lease)) for lease in leases]
             if places and not holder.status.is_held:
-                is_ahead = Compare(place_of(unit, holder.lease), ">", created=0)
-                session.do(calls.txn(Txn([is_ahead], places)))
+                conditional.write(session, {}, *places, only_if=[survey.is_queued(unit, holder)])
 
 
 def cleanup(node: str, units: Holders) -> str:

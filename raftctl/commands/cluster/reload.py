@@ -6,7 +6,7 @@ import click
 
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.options import Command, pass_session
-from raftd.client.protocol import NODE
+from raftd.ha.cluster import node_calls
 
 
 @click.command(cls=Command, examples="raftctl --node node1 reload")
@@ -18,8 +18,8 @@ def reload(session: CommandSession) -> None:
     restart. If a file is invalid or unreadable, the command fails, and the node keeps its current
     settings.
     """
-    answer = session.call(f"{NODE}.Reload", changes=True)
+    session.do(node_calls.reload())
     if session.json:
-        session.printer.json(answer)
+        session.printer.json({})
     else:
         session.printer.lines(["reloaded log levels and certificates"])

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import click
+import msgspec
 
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.options import Command, pass_session
-from raftd.client.protocol import SNAPSHOTS
 from raftd.ha.base import formats
+from raftd.ha.cluster import node_calls
 
 
 @click.command(cls=Command, examples="raftctl --node node2 reseed")
@@ -23,13 +24,13 @@ def reseed(session: CommandSession) -> None:
     file's path. Delete that file's directory when you no longer need the backup.
     """
     session.timeout = session.timeout or 3600.0
-    answer = session.call(f"{SNAPSHOTS}.Reseed", changes=True)
+    reseeded = session.do(node_calls.reseed())
     if session.json:
-        session.printer.json(answer)
+        session.printer.json(msgspec.to_builtins(reseeded))
         return
-    index = answer["snapshot"]["last_included_index"]
-    size = formats.size(answer["snapshot"]["size"])
+    index = reseeded.snapshot.last_included_index
+    size = formats.size(reseeded.snapshot.size)
     lines = [f"this node has the leader's state up to entry {index}, {size}"]
-    if saved_in := answer.get("saved_in"):  # a node of 0.7.0 saves nothing
-        lines.append(f"its previous state is saved in {saved_in}")
+    if reseeded.saved_in:
+        lines.append(f"its previous state is saved in {reseeded.saved_in}")
     session.printer.lines(lines)

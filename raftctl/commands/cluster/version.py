@@ -7,9 +7,9 @@ import click
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.options import Command, pass_session
 from raftd import __version__
-from raftd.client.protocol import NODE
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
+from raftd.ha.cluster import node_calls
 
 
 @click.command(cls=Command)
@@ -22,7 +22,7 @@ def version(session: CommandSession) -> None:
     """
     printer = session.printer
     try:
-        answer = session.call(f"{NODE}.GetVersion")
+        daemon = session.do(node_calls.version())
     except Failure:
         if session.json:
             printer.json({"client": __version__, "daemon": None, "node": None})
@@ -30,8 +30,7 @@ def version(session: CommandSession) -> None:
             printer.lines([f"raftctl  {__version__}"])
         raise
     if session.json:
-        daemon = {"daemon": answer["version"], "node": answer["node"]}
-        printer.json({"client": __version__} | daemon)
+        printer.json({"client": __version__, "daemon": daemon.version, "node": daemon.node})
     else:
-        daemon_line = f"raftd    {answer['version']}, node {answer['node']}"
+        daemon_line = f"raftd    {daemon.version}, node {daemon.node}"
         printer.lines([f"raftctl  {__version__}", clean(daemon_line)])

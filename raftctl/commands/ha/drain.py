@@ -16,13 +16,11 @@ from raftctl.output.command_session import CommandSession
 from raftctl.parsing.completion import complete_members
 from raftctl.parsing.options import Command, pass_session
 from raftd.client import calls
-from raftd.client.protocol import KV, NODE
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
-from raftd.ha.cluster import encoding, survey
+from raftd.ha.cluster import node_calls, survey
 from raftd.ha.cluster.keys import below
-from raftd.ha.cluster.session import fetch_status
 from raftd.ha.cluster.survey import Survey
 from raftd.ha.reboot import turns
 from raftd.workloads.keys import DRAIN_REQUESTED, DRAINED
@@ -133,13 +131,13 @@ def _refuse_unstoppable_sets(
     """Refuse the drain if it would stop a service that could then not leave the node."""
     for unit, (holder, *_) in before.items():
         has_outside_mounts = warnings.report(unit, holder.node).outside_mounts
-        if has_outside_mounts and holder.node == (name or fetch_status(session)["node"]):
+        if has_outside_mounts and holder.node == (name or session.do(node_calls.status()).node):
             warnings.refuse_if_unstoppable(unit, holder.node)
 
 
 def _describe_leadership(session: CommandSession, who: str) -> str:
     try:
-        leader = Contact(session).status.get("leader")
+        leader = Contact(session).status.leader
     except Failure:
         return f"{who} is drained"
     if leader == who:
@@ -177,9 +175,9 @@ def _drain_node(
             if name not in cluster.drained:
                 _put_key(session, name, DRAIN_REQUESTED)
             return name, eviction
-    who = _call(session, "Drain", name, {"force": True} if force else {})
+    who = session.do(node_calls.drain(name, force=force))
     if survey.units(session, stale=True):
-        # The node also writes this key, but slightly later, and older releases do not write it.
+        # The node also writes this key, but slightly later.
         try:
             _put_key(session, who, "")
         except Failure as failure:
@@ -240,18 +238,17 @@ def undrain(session: CommandSession, name: str | None) -> None:
     The node is eligible again to become the leader and to run elected services. NAME defaults to
     the local node.
     """
-    drained = below(session, DRAINED, {"stale": True})
+    drained = below(session, DRAINED, stale=True)
     is_only_requested = drained.get(name or "") == DRAIN_REQUESTED
     if name is not None and is_only_requested and Contact(session).misses_requests(name):
         who = name
         message = f"withdrew the request to drain {who}; a drain that was run on {who} itself stays"
     else:
-        who = _call(session, "Undrain", name, {})
+        who = session.do(node_calls.undrain(name))
         message = _describe_undrain(who, sorted(drained))
     if _has_drain_key(session, who):
-        key = {"key": _key(who), "timeout_ms": session.timeout_ms}
         try:
-            session.call(f"{KV}.Delete", key, changes=True)
+            session.do(calls.delete(f"{DRAINED}{who}", prefix=False))
         except Failure as failure:
             if survey.units(session, stale=True):  # otherwise the node may do it later
                 message += ", but services avoid it until it can write: run `raftctl doctor`"
@@ -272,7 +269,7 @@ def _describe_undrain(who: str, drained_before: list[str]) -> str:
 
 def _has_drain_key(session: CommandSession, who: str) -> bool:
     """Return whether the store lists the node as drained. Warn if that cannot be determined."""
-    if who in below(session, DRAINED, {"stale": True}):
+    if who in below(session, DRAINED, stale=True):
         return True
     if not survey.units(session, stale=True):
         return False  # Only a cluster with elected services has requests for a drain.
@@ -285,15 +282,3 @@ def _has_drain_key(session: CommandSession, who: str) -> bool:
         )
         print(clean(f"raftctl: warning: {message}"), file=sys.stderr)
         return False
-
-
-def _call(session: CommandSession, method: str, name: str | None, more: dict[str, bool]) -> str:
-    parameters: dict[str, object] = {"timeout_ms": session.timeout_ms, **more}
-    if name is not None:
-        parameters["name"] = name
-    answer: str = session.call(f"{NODE}.{method}", parameters, changes=True)["name"]
-    return answer
-
-
-def _key(who: str) -> str:
-    return encoding.wire(f"{DRAINED}{who}".encode())

@@ -6,18 +6,19 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Collection, Iterator
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from raftctl.commands.ha.drain_targets import Route
 from raftctl.output.command_session import CommandSession
 from raftd.ha.base.failure import refuse
 from raftd.ha.base.text import clean
-from raftd.ha.cluster import findings, survey
+from raftd.ha.cluster import findings, node_calls, survey
 from raftd.ha.cluster.keys import below
-from raftd.ha.cluster.session import Session, fetch_status
+from raftd.ha.cluster.session import Session
 from raftd.ha.cluster.survey import Survey
 from raftd.ha.reboot import turns, work
 from raftd.ha.reboot.steps import why_unsafe_to_stop
+from raftd.reports import ClusterStatus
 from raftd.workloads import agents, disks, services
 from raftd.workloads.condition import DOWN_MS, Service
 from raftd.workloads.finding_codes import Effect
@@ -25,9 +26,6 @@ from raftd.workloads.jobs import is_overdue
 from raftd.workloads.keys import AGENTS, DISKS, SERVICES, report_of
 from raftd.workloads.services import Candidate, Move
 from raftd.workloads.status import Status
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster import responses
 
 _JOB_POLL_S = 1.0
 
@@ -81,16 +79,15 @@ def wait(session: Session, node: str, had: Collection[str]) -> Verdict:
 
 def warn_about_return(session: Session, node: str) -> None:
     """Print what could keep the node from coming back. The maintenance may be meant to fix it."""
-    status: responses.Status = fetch_status(session)  # type: ignore[assignment]
+    status = session.do(node_calls.status())
     for finding in findings.with_effect(status, Effect.REFUSES_REBOOT):
-        if node in {finding["subject"], finding["host"]}:
+        if node in {finding.subject, finding.host}:
             message = f"{node} may not come back after a stop: {findings.message(finding)}"
             print(clean(f"raftctl: warning: {message}"), file=sys.stderr)
 
 
 def _examine(session: Session, node: str, had: Collection[str]) -> Verdict:
-    status: responses.Status = fetch_status(session)  # type: ignore[assignment]
-    responding = {each["name"] for each in status["members"] if each["reachable"]}
+    status = session.do(node_calls.status())
     found, moves = Survey(session), below(session, SERVICES)
     reports = {AGENTS + key: agents.decode(each) for key, each in below(session, AGENTS).items()}
     # A unit keeps its record if it was elected separately before it joined another set.
@@ -101,7 +98,7 @@ def _examine(session: Session, node: str, had: Collection[str]) -> Verdict:
         if unit not in had and not _involves(node, queue, moves.get(unit, "")):
             continue
         own = {e.lease: reports.get(report_of(unit, e.lease), agents.Report()) for e in queue}
-        if why := _why_not_elsewhere(node, Service(queue, own), responding):
+        if why := _why_not_elsewhere(node, Service(queue, own), status.responding):
             reasons.append(f"{unit} {why}")
             is_moving |= bool(queue) and (queue[0].status is Status.WAITS or not found.stays(unit))
         if queue and (why or unit in had):
@@ -118,13 +115,13 @@ def _examine(session: Session, node: str, had: Collection[str]) -> Verdict:
     return Verdict(reasons, holders, is_moving, jobs)
 
 
-def _stale_disks(session: Session, status: responses.Status, node: str) -> Iterator[str]:
+def _stale_disks(session: Session, status: ClusterStatus, node: str) -> Iterator[str]:
     """Yield the findings about disks whose only current copy may be on the node. A service whose
     own disk has failed uses that copy over the network."""
     for finding in findings.with_effect(status, Effect.FAILS_STRICT_DRAIN):
-        is_needed = finding["blocks_reboot"]
-        if node != status["node"]:  # that field is only about the responding node
-            disk = disks.decode_all(below(session, DISKS), {}).get(finding["subject"])
+        is_needed = finding.blocks_reboot
+        if node != status.node:  # that field is only about the responding node
+            disk = disks.decode_all(below(session, DISKS), {}).get(finding.subject)
             is_needed = disk is not None and node in disk.record.hosts
         if is_needed:
             yield findings.message(finding)

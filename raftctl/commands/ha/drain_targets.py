@@ -12,16 +12,14 @@ from contextlib import contextmanager
 from typing import NamedTuple
 
 from raftctl.diagnosis.switchover_warnings import SwitchoverWarnings
-from raftd.client import calls
-from raftd.client.values import Compare, Put, Txn
+from raftd.client.values import Put
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster import survey
+from raftd.ha.cluster import conditional, node_calls, survey
 from raftd.ha.cluster.keys import below
-from raftd.ha.cluster.session import Session, fetch_status
+from raftd.ha.cluster.session import Session
 from raftd.workloads import preferences, services
 from raftd.workloads.condition import Service
 from raftd.workloads.keys import DRAINED, MOVES, PREFERENCES
-from raftd.workloads.readiness import why_not_ready
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 
@@ -50,11 +48,11 @@ def choose(
     faults_by_unit = {unit: _faults(unit, queue, reports) for unit, queue in queues.items()}
     if not any(faults_by_unit.values()):
         return Route()
-    status = fetch_status(session)
-    node = name or status["node"]
-    ready = {member["name"] for member in status["members"] if not why_not_ready(member)}
-    drained = set(below(session, DRAINED, {"stale": True}))
-    orders = below(session, PREFERENCES, {"stale": True})
+    status = session.do(node_calls.status())
+    node = name or status.node
+    ready = {member.name for member in status.members if not member.why_not_ready}
+    drained = set(below(session, DRAINED, stale=True))
+    orders = below(session, PREFERENCES, stale=True)
     targets = {}
     doubtful = []
     obstacles = []
@@ -107,9 +105,8 @@ def moves_requested(session: Session, route: Route) -> Iterator[None]:
     requested = {}
     try:
         for unit, target in route.targets.items():
-            key = f"{MOVES}{unit}"
-            request = Txn([Compare(key, absent=True)], [Put(key, target)])
-            if session.do(calls.txn(request)).succeeded:
+            request = Put(f"{MOVES}{unit}", target)
+            if conditional.write_if_value(session, None, request):
                 requested[unit] = target
     except Failure:
         session.close()  # A node can be drained without a quorum, so the drain continues.

@@ -6,7 +6,6 @@ import os
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING
 
 import click
 
@@ -18,13 +17,10 @@ from raftctl.parsing.window import Window
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, ReaderGone
 from raftd.ha.base.text import clean
-from raftd.ha.cluster.session import fetch_status
+from raftd.ha.cluster import node_calls
 from raftd.ha.reboot import turns
 from raftd.ha.reboot.steps import OnLocalData, Steps
 from raftd.ha.reboot.this_host import TIMER, Postponed, RebootHost
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Status
 
 _PAUSE_S = 5.0
 _NOTES = f"""{TIMER} runs `raftctl reboot --when-needed` every ten minutes,
@@ -182,7 +178,7 @@ def wait_for_turn(
 
 def _show(session: CommandSession) -> None:
     turn = turns.read(session, stale=True)
-    status: Status = fetch_status(session)  # type: ignore[assignment]
+    status = session.do(node_calls.status())
     if session.json:
         found = None if turn is None else {"node": turn.node, "since_ms": turn.since_ms}
         failed = [] if turn is None else list(turn.failed)

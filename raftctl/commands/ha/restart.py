@@ -38,9 +38,8 @@ def restart(session: CommandSession, wait: int | None) -> None:
 
     The exit status is 6 if the node was not restarted. This happens if the node would not come
     back, for example because its configuration is invalid. It also happens if the cluster would
-    lose its quorum, if a service on this host has a very short ttl on a lease from before the
-    upgrade to 0.4, or if --wait times out. The exit status is 1 if the node is not healthy after
-    the restart.
+    lose its quorum, if a service on this host would lose its lock during the restart, or if --wait
+    times out. The exit status is 1 if the node is not healthy after the restart.
     """
     if os.geteuid() != 0:
         message = "not permitted: only root can restart a node; use sudo"

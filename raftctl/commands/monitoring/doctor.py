@@ -2,26 +2,21 @@
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
+import msgspec
 
 from raftctl.diagnosis import check, stopped_node
 from raftctl.output import findings_view
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.options import Command, pass_session
+from raftd.findings import Finding
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
-from raftd.ha.cluster import discovery, findings
-from raftd.ha.cluster.session import fetch_status
-from raftd.ha.reboot import turns
+from raftd.ha.cluster import discovery, findings, node_calls
 from raftd.ha.systemd import services
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Finding, Status
 
 _OF_UNITS = {"service-down", "service-no-standby", "standby-broken"}
 """Findings to which this command appends journal lines, because the daemon cannot read them."""
@@ -53,7 +48,7 @@ def doctor(session: CommandSession, config: Path | None) -> int:
     """
     answered: list[str] = []
     try:
-        status: Status = turns.warn(session, fetch_status(session), time.time_ns() // 1_000_000)  # type: ignore[assignment]
+        status = session.do(node_calls.status())
     except Failure as failure:
         if failure.code not in {ExitCode.NO_DAEMON, ExitCode.NO_QUORUM}:
             raise
@@ -65,12 +60,18 @@ def doctor(session: CommandSession, config: Path | None) -> int:
             return _show(session, check.State.UNKNOWN, [_not_set_up()], answered)
         found = [each for file in files for each in stopped_node.examine(file, failure)]
     else:
-        found = findings.of(status)
-        for each in found:
-            if each["code"] in _OF_UNITS and (lines := services.last_errors(each["subject"])):
-                each["cause"] += f". Its last log lines on {status['node']}: {' | '.join(lines)}"
-        answered = [each["name"] for each in status["members"] if each["reachable"]]
+        found = [_with_log_lines(finding, status.node) for finding in status.findings]
+        answered = [member.name for member in status.members if member.reachable]
     return _show(session, check.state_of(found), found, answered)
+
+
+def _with_log_lines(finding: Finding, node: str) -> Finding:
+    """Return the finding, with the last errors of its unit on this host if they can help."""
+    lines = services.last_errors(finding.subject) if finding.code in _OF_UNITS else []
+    if not lines:
+        return finding
+    cause = f"{finding.cause}. Its last log lines on {node}: {' | '.join(lines)}"
+    return msgspec.structs.replace(finding, cause=cause)
 
 
 def _not_set_up() -> Finding:
@@ -83,7 +84,8 @@ def _show(
 ) -> int:
     printer = session.printer
     if session.json:
-        printer.json({"state": state.name.lower(), "findings": found, "answered": answered})
+        listed = msgspec.to_builtins(found)
+        printer.json({"state": state.name.lower(), "findings": listed, "answered": answered})
     elif found:
         printer.lines(findings_view.lines(found, printer.columns, printer.paint))
         if state is check.State.UNKNOWN and answered:

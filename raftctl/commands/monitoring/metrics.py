@@ -3,27 +3,19 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
 import click
 
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.options import Command, pass_session
-from raftd.client.protocol import NODE
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.plain_files import replace_file
+from raftd.ha.cluster import node_calls
 
-_PEER_TIMEOUT_MS = 1000
 _EXAMPLES = """
 raftctl metrics | grep ^raftd_finding
 raftctl metrics --file /var/lib/prometheus/node-exporter/raftd.prom
 """
-
-
-def fetch(session: CommandSession) -> dict[str, Any]:
-    """Return the node's response to GetMetrics, which contains `metrics` and `status`."""
-    timeout_ms = min(session.timeout_ms, _PEER_TIMEOUT_MS)
-    return session.call(f"{NODE}.GetMetrics", {"timeout_ms": timeout_ms})
 
 
 @click.command(cls=Command, examples=_EXAMPLES)
@@ -43,11 +35,11 @@ def metrics(session: CommandSession, file: Path | None) -> None:
     if session.json:
         if file is not None:
             raise click.UsageError("--file writes the Prometheus text format: omit -o json.")
-        session.printer.json({"metrics": fetch(session)["metrics"]})
+        session.printer.json({"metrics": session.do(node_calls.metrics()).metrics})
         return
-    from raftd.exposition import as_text  # noqa: PLC0415 - help and completion do not need it
+    from raftd.exposition import as_text  # noqa: PLC0415 - prometheus_client would slow down the help
 
-    text = as_text(fetch(session)["metrics"])
+    text = as_text(session.do(node_calls.metrics()).metrics)
     if file is None:
         session.printer.raw(text)
         return

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import re
 import time
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -15,23 +14,21 @@ from raftctl.parsing import suggestions, ttl
 from raftctl.parsing.completion import complete_mutes, complete_subjects
 from raftctl.parsing.options import Command, pass_session
 from raftd.client import calls
-from raftd.client.values import Compare, Delete, Txn
+from raftd.client.values import Delete
+from raftd.findings import Finding
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
-from raftd.ha.cluster import findings, survey
+from raftd.ha.cluster import conditional, findings, node_calls, survey
 from raftd.ha.cluster.keys import below
-from raftd.ha.cluster.session import fetch_status
 from raftd.ha.reboot.turns import agreed_ms
+from raftd.reports import ClusterStatus
 from raftd.workloads import vetoes
 from raftd.workloads.finding_codes import CODES, Blocks, Subject
 from raftd.workloads.keys import MUTES
 from raftd.workloads.mutes import MUTABLE, Mute, decode_all, encode
 from raftd.workloads.set_records import Risk
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Finding, Status
 
 _EXAMPLES = """
 raftctl mute standby-differs nginx
@@ -89,7 +86,7 @@ def mute(
     if any(_dangers(new, status)):
         message += " except for its dangerous causes"
     message += f" until {formats.moment(new.until_ms)}" if seconds else ""
-    notes = [*_notes(new, status), *_old_nodes(status)]
+    notes = list(_notes(new, status))
     _print(session, _fields(new, status) | {"changed": changed, "warnings": notes}, message, *notes)
 
 
@@ -135,9 +132,9 @@ def _resolve(session: CommandSession, code: str, subject: str | None) -> str:
     return (subject or "").removesuffix(".service")
 
 
-def _status(session: CommandSession) -> tuple[Status, int]:
+def _status(session: CommandSession) -> tuple[ClusterStatus, int]:
     """Return the cluster's status, and the time on which its members agree."""
-    status: Status = fetch_status(session)  # type: ignore[assignment]
+    status = session.do(node_calls.status())
     return status, agreed_ms(status, time.time_ns() // 1_000_000)
 
 
@@ -146,58 +143,51 @@ def _prune(session: CommandSession, now_ms: int) -> dict[str, str]:
     records = below(session, MUTES)
     for name, each in decode_all(records).items():
         if each.has_expired(now_ms):
-            same = Compare(MUTES + name, value=records.pop(name))
-            session.do(calls.txn(Txn([same], [Delete(MUTES + name)])))
+            conditional.write_if_value(session, records.pop(name), Delete(MUTES + name))
     return records
 
 
-def _covered(mute: Mute, status: Status) -> Iterator[Finding]:
+def _covered(mute: Mute, status: ClusterStatus) -> Iterator[Finding]:
     """Yield the current warnings with the mute's code and subject."""
-    for finding in findings.of(status):
-        if mute.covers(finding["code"], finding["severity"], finding["subject"]):
+    for finding in status.findings:
+        if mute.covers(finding.code, finding.severity, finding.subject):
             yield finding
 
 
-def _matches(mute: Mute, status: Status) -> list[str]:
+def _matches(mute: Mute, status: ClusterStatus) -> list[str]:
     """Return the subjects of the current warnings that the mute silences."""
     covered = _covered(mute, status)
-    return [finding["subject"] for finding in covered if not finding.get("never_muted")]
+    return [finding.subject for finding in covered if not finding.never_muted]
 
 
-def _dangers(mute: Mute, status: Status) -> Iterator[str]:
+def _dangers(mute: Mute, status: ClusterStatus) -> Iterator[str]:
     """Yield a note for each warning that stays active despite the mute."""
     for finding in _covered(mute, status):
-        if finding.get("never_muted"):
+        if finding.never_muted:
             yield (
-                f"{mute.code} stays active for {finding['subject']}, because it has a cause that is"
+                f"{mute.code} stays active for {finding.subject}, because it has a cause that is"
                 " too serious to be muted: run `raftctl doctor`"
             )
 
 
-def _fields(mute: Mute, status: Status) -> dict[str, Any]:
+def _fields(mute: Mute, status: ClusterStatus) -> dict[str, Any]:
     stored = {name: value or None for name, value in mute._asdict().items()}
     return stored | {"matches": _matches(mute, status)}
 
 
-def _notes(mute: Mute, status: Status) -> Iterator[str]:
+def _notes(mute: Mute, status: ClusterStatus) -> Iterator[str]:
     yield from _dangers(mute, status)
     if not any(_covered(mute, status)):
         others = ", ".join(_matches(Mute(mute.code, ""), status))
         yield "no current warning matches" + (others and f"; {mute.code} is reported for {others}")
-    for each in findings.of(status):
-        if each["code"] == mute.code and findings.is_critical(each):
-            yield f"the finding for {each['subject']} is not muted while it is critical"
+    for each in status.findings:
+        if each.code == mute.code and findings.is_critical(each):
+            yield f"the finding for {each.subject} is not muted while it is critical"
     if CODES[mute.code].blocks is not Blocks.NO_HOST:
         yield "the warning can still block a reboot"
     if mute.code == "service-local-data":
         accept = vetoes.command(mute.subject or "UNIT", "--accept", Risk.LOCAL_DATA)
         yield f"a mute does not enable failover: if each host has its own data, run {accept}"
-
-
-def _old_nodes(status: Status) -> Iterator[str]:
-    for each in status["members"]:
-        if re.match(r"0\.[0-5]\.", each.get("version") or ""):
-            yield f"{each['name']} runs raftd {each['version']}, which ignores mutes: upgrade it"
 
 
 def _list(session: CommandSession) -> None:
@@ -215,7 +205,7 @@ def _list(session: CommandSession) -> None:
     lines = table.render(heads, rows, printer.columns, printer.paint) if rows else ["No mutes."]
     for listed in found:
         lines += map(clean, _dangers(listed, status))
-    printer.lines([*lines, *map(clean, _old_nodes(status))])
+    printer.lines(lines)
 
 
 def _print(session: CommandSession, fields: dict[str, Any], *lines: str) -> None:

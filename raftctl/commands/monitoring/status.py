@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING
 
 import click
+import msgspec
 
 from raftctl.diagnosis import check
 from raftctl.output import status_view
@@ -14,11 +14,9 @@ from raftctl.parsing.options import Command, pass_session
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
-from raftd.ha.cluster.session import fetch_status
+from raftd.ha.cluster import node_calls
 from raftd.ha.reboot import turns
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Status
+from raftd.reports import ClusterStatus
 
 _EXAMPLES = """
 raftctl status
@@ -67,40 +65,37 @@ def status(session: CommandSession, checks: bool) -> int:
                  permission is denied, or it cannot read the state of
                  services and jobs
     """
-    now_ms = time.time_ns() // 1_000_000
     if checks:
-        return _check(session, now_ms)
-    answer = turns.warn(session, fetch_status(session), now_ms)
+        return _check(session)
+    now_ms = time.time_ns() // 1_000_000
+    cluster = session.do(node_calls.status())
     printer = session.printer
     if session.json:
-        printer.json(answer)
+        printer.json(msgspec.to_builtins(turns.with_warning(session, cluster, now_ms)))
     else:
-        shape: Status = answer  # type: ignore[assignment]
-        printer.lines(status_view.lines(shape, printer.columns, printer.paint, now_ms))
-        if hints := _failback_hints(session, shape):
+        printer.lines(status_view.lines(cluster, printer.columns, printer.paint, now_ms))
+        if hints := _failback_hints(session, cluster):
             printer.lines(["", *map(clean, hints)])
-    return ExitCode.OK if answer["writable"] else ExitCode.NO_QUORUM
+    return ExitCode.OK if cluster.writable else ExitCode.NO_QUORUM
 
 
-def _failback_hints(session: CommandSession, answer: Status) -> list[str]:
-    if not answer["writable"] or not any(each.get("drained") for each in answer["members"]):
+def _failback_hints(session: CommandSession, cluster: ClusterStatus) -> list[str]:
+    if not cluster.writable or not any(each.drained for each in cluster.members):
         return []
     from raftctl.diagnosis import failback  # noqa: PLC0415 - it would slow down every status check
 
     return failback.all_hints(session)
 
 
-def _check(session: CommandSession, now_ms: int) -> int:
+def _check(session: CommandSession) -> int:
     try:
-        answer: Status = turns.warn(session, fetch_status(session), now_ms)  # type: ignore[assignment]
-        state, message = check.evaluate(answer)
-        if state is check.State.OK and (hints := _failback_hints(session, answer)):
+        cluster = session.do(node_calls.status())
+        state, message = check.evaluate(cluster)
+        if state is check.State.OK and (hints := _failback_hints(session, cluster)):
             more = f" (and {len(hints) - 1} more: see raftctl status)" if hints[1:] else ""
             message += f"; {hints[0]}{more}"
     except Failure as failure:
         state, message = check.of_failure(failure)
-    except (LookupError, TypeError):
-        state, message = check.State.UNKNOWN, "the daemon sent an invalid response"
     if session.json:
         session.printer.json({"state": state.name.lower(), "reason": message})
     else:

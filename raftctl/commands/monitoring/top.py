@@ -8,12 +8,13 @@ from contextlib import suppress
 from itertools import islice
 
 import click
+import msgspec
 
-from raftctl.commands.monitoring.metrics import fetch
 from raftctl.diagnosis.top.trends import Rates, Reading, between
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.options import Command, duration, pass_session
 from raftd.ha.base.failure import Failure
+from raftd.ha.cluster import node_calls
 
 _EXAMPLES = """
 raftctl top
@@ -49,13 +50,14 @@ def top(session: CommandSession, interval: float, count: int | None) -> None:
     exit with status 0. Without a terminal, or with -o json, the command prints one update, unless
     you specify --count.
     """
-    printer, first = session.printer, Reading(fetch(session))
+    printer, first = session.printer, _read(session)
     frames = islice(_frames(session, first, interval), count or 1)
     with suppress(KeyboardInterrupt):
         if session.json:
             for reading, rates in frames:
                 units = [each._asdict() for each in reading.units()]
-                printer.json({"status": reading.status, "rates": rates._asdict(), "units": units})
+                status = msgspec.to_builtins(reading.status)
+                printer.json({"status": status, "rates": rates._asdict(), "units": units})
                 printer.flush()
             return
         from raftctl.diagnosis.top import display  # noqa: PLC0415 - help and completion do not need rich
@@ -66,12 +68,16 @@ def top(session: CommandSession, interval: float, count: int | None) -> None:
             display.printed(printer, frames)
 
 
+def _read(session: CommandSession) -> Reading:
+    return Reading(session.do(node_calls.metrics()))
+
+
 def _frames(
     session: CommandSession, old: Reading, interval: float
 ) -> Iterator[tuple[Reading, Rates]]:
     while True:
         time.sleep(interval)
-        new = Reading(fetch(session))
+        new = _read(session)
         yield new, between(old, new)
         old = new
 
@@ -80,7 +86,7 @@ def _readings(session: CommandSession, first: Reading) -> Iterator[Reading | Fai
     yield first
     while True:
         try:
-            yield Reading(fetch(session))
+            yield _read(session)
         except Failure as failure:
             session.close()
             yield failure

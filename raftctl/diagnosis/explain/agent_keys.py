@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-from raftctl.diagnosis.explain.moves import lease_of, text
+from raftctl.diagnosis.explain.history import KeyChange
+from raftctl.diagnosis.explain.moves import lease_of
 from raftd.quantities import duration_s
 from raftd.workloads import agents, services
 from raftd.workloads.keys import BOOTS, SERVICES, UNITS
 from raftd.workloads.status import Status
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Event
 
 
 class AgentKeys(NamedTuple):
@@ -54,26 +52,27 @@ class AgentKeys(NamedTuple):
         return is_up and not is_changing and not self.fails_check and not self.is_left_over
 
 
-def apply_change(event: Event, known: dict[str, AgentKeys]) -> None:
+def apply_change(event: KeyChange, known: dict[str, AgentKeys]) -> None:
     """Update the `known` agents, which are indexed by their leases."""
-    key, value, lease = text(event["key"]), event.get("value"), lease_of(event)
-    agent = known.get(lease, AgentKeys(event["node"]))._replace(written_ms=event["time_ms"])
+    key = event.key
+    lease = lease_of(event)
+    agent = known.get(lease, AgentKeys(event.node))._replace(written_ms=event.time_ms)
     if key.startswith(SERVICES):
-        _apply_move(services.decode(services.Move(), text(value)), event["node"], known)
+        _apply_move(services.decode(services.Move(), event.text), event.node, known)
     elif key.startswith(BOOTS):
-        _apply_boot(key.removeprefix(BOOTS), text(value), known)
-    elif value is None:
+        _apply_boot(key.removeprefix(BOOTS), event.text, known)
+    elif event.is_deletion:
         known.pop(lease, None)
     elif key.startswith(UNITS):
-        status = Status.of(text(value))
+        status = Status.of(event.text)
         if lease not in known:
             _apply_new_agent(agent.node, status, known)
         known[lease] = agent._replace(status=status)
     else:
-        report = agents.decode(text(value))
+        report = agents.decode(event.text)
         if report.check != agent.check:  # later reports repeat the age that the first one had
             age_ms = report.last_pass_ms if report.check == agents.CHECK_FAILS else 0
-            agent = agent._replace(passed_ms=event["time_ms"] - age_ms if age_ms > 0 else None)
+            agent = agent._replace(passed_ms=event.time_ms - age_ms if age_ms > 0 else None)
         with suppress(KeyError, ValueError):
             agent = agent._replace(ttl_ms=round(duration_s(report.values["ttl"]) * 1000))
         known[lease] = agent._replace(phase=report.phase, check=report.check, boot=report.boot)

@@ -10,7 +10,8 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import NamedTuple
 
-from raftctl.diagnosis.explain.moves import SEARCHED, history, text
+from raftctl.diagnosis.explain.history import history
+from raftctl.diagnosis.explain.moves import SEARCHED
 from raftd.ha.cluster.session import Session
 from raftd.workloads import agents
 from raftd.workloads.keys import AGENTS, UNITS
@@ -53,7 +54,7 @@ def failures(session: Session, unit: str, since: int) -> Failures:
 def _writes(session: Session, prefix: str, since: int) -> Iterator[tuple[str, str]]:
     """Yield the node and the value of each write after the revision `since`, newest first."""
     for event in islice(history(session, prefix, prefix=True), SEARCHED):
-        if event["revision"] <= since:
+        if event.revision <= since:
             break
-        if value := text(event.get("value")):
-            yield event["node"], value
+        if event.text:
+            yield event.node, event.text

@@ -1,24 +1,17 @@
-"""Reconstructs where elected units ran and why they moved, from the history of their keys.
-
-All reads are stale, so they work without a quorum.
-"""
+"""Reconstructs where elected units ran and why they moved, from the history of their keys."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import islice
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
+from raftctl.diagnosis.explain.history import KeyChange, history
 from raftctl.diagnosis.explain.outage import LEASE_EXPIRED, Outage
-from raftd.ha.cluster import encoding
-from raftd.ha.cluster.keys import history_pages
 from raftd.ha.cluster.session import Session
 from raftd.workloads import services
 from raftd.workloads.keys import SERVICES, UNITS
 from raftd.workloads.status import Status
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Event
 
 _ALL = 1 << 62
 SILENT = f"it {LEASE_EXPIRED}"
@@ -62,12 +55,12 @@ def moves(session: Session, unit: str = "") -> list[Move]:
     found: dict[int, Move] = {}
     last: dict[str, Move] = {}
     for event in reversed(list(history(session, SERVICES + unit, prefix=not unit))):
-        name = text(event["key"]).removeprefix(SERVICES)
+        name = event.key.removeprefix(SERVICES)
         before = last.pop(name, None)
-        record = services.decode(services.Move(), text(event.get("value")))
+        record = services.decode(services.Move(), event.text)
         if not record.node and not record.before:
             continue
-        time_ms, revision = event["time_ms"], event["revision"]
+        time_ms, revision = event.time_ms, event.revision
         down_ms, since = None, before.revision if before else 0
         if before is not None and before.node is None and record.node:
             found.pop(before.revision, None)
@@ -78,7 +71,7 @@ def moves(session: Session, unit: str = "") -> list[Move]:
     return list(found.values())
 
 
-def lock_changes(session: Session, unit: str) -> list[Event]:
+def lock_changes(session: Session, unit: str) -> list[KeyChange]:
     """Return the latest changes to a unit's lock, newest first."""
     return list(islice(history(session, f"{UNITS}{unit}/", prefix=True), SEARCHED))
 
@@ -101,7 +94,7 @@ def outage_after(move: Move | None, outages: Sequence[Outage]) -> Outage | None:
     return outages[-1] if outages[-1].start_ms > move.time_ms else None
 
 
-def cause_of(move: Move, changes: Iterable[Event], outages: Sequence[Outage]) -> str:
+def cause_of(move: Move, changes: Iterable[KeyChange], outages: Sequence[Outage]) -> str:
     """Return the recorded reason for a move, or else what its `lock_changes` show."""
     if move.reason != services.UNRECORDED:
         return move.reason
@@ -112,39 +105,29 @@ def cause_of(move: Move, changes: Iterable[Event], outages: Sequence[Outage]) ->
     return SILENT if is_silent else move.reason
 
 
-def has_expired(changes: Iterable[Event], node: str, since: int, until: int = _ALL) -> bool:
+def has_expired(changes: Iterable[KeyChange], node: str, since: int, until: int = _ALL) -> bool:
     """Return whether the lease with which `node` last ran the unit expired between two revisions.
     False means that it did not, or that its `lock_changes` cannot show it."""
-    ends: dict[str, Event] = {}
+    ends: dict[str, KeyChange] = {}
     for event in changes:
-        if event["revision"] > until:
+        if event.revision > until:
             continue
-        if (value := event.get("value")) is None:
-            ends[event["key"]] = event
-        elif event["node"] == node and Status.of(text(value)).is_running:
-            end = ends.get(event["key"])
-            return end is not None and end["revision"] > since and is_expiry(end, node)
+        if event.is_deletion:
+            ends[event.key] = event
+        elif event.node == node and Status.of(event.text).is_running:
+            end = ends.get(event.key)
+            return end is not None and end.revision > since and is_expiry(end, node)
     return False
 
 
-def is_expiry(deletion: Event, owner: str) -> bool:
+def is_expiry(deletion: KeyChange, owner: str) -> bool:
     """Return whether a key of the node `owner` is known to have been deleted by a lease's expiry.
 
     An agent revokes its lease through its own node, whereas the leader expires leases. The two
     cannot be told apart if `owner` is the leader. A restore deletes keys in the name of no node."""
-    return bool(deletion.get("lease")) and deletion["node"] not in {owner, ""}
+    return bool(deletion.lease) and deletion.node not in {owner, ""}
 
 
-def lease_of(event: Event) -> str:
+def lease_of(event: KeyChange) -> str:
     """Return the part of the name that an agent's queue key and report key have in common."""
-    return text(event["key"]).rpartition("/")[2].removesuffix(".json")
-
-
-def history(session: Session, key: str, *, prefix: bool) -> Iterator[Event]:
-    parameters = {"key": encoding.wire(key.encode()), "prefix": prefix, "stale": True}
-    for page in history_pages(session, parameters, _ALL):
-        yield from page
-
-
-def text(data: str | None) -> str:
-    return encoding.from_wire(data or "").decode(errors="replace")
+    return event.key.rpartition("/")[2].removesuffix(".json")

@@ -14,21 +14,18 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable, Iterator
 from itertools import groupby, islice
-from typing import TYPE_CHECKING
 
 from raftctl.diagnosis.contact import Contact
 from raftctl.diagnosis.explain import runs
 from raftctl.diagnosis.explain.agent_keys import AgentKeys, apply_change
-from raftctl.diagnosis.explain.moves import history, is_expiry, text
+from raftctl.diagnosis.explain.history import KeyChange, history
+from raftctl.diagnosis.explain.moves import is_expiry
 from raftctl.diagnosis.explain.outage import CHECK, SILENT, Outage
 from raftd.ha.agent.holder import STEADY_S
 from raftd.ha.cluster.session import Session
 from raftd.workloads import agents, clocks
 from raftd.workloads.keys import AGENTS, BOOTS, SERVICES, UNITS
 from raftd.workloads.status import Status
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Event
 
 SEARCHED = 20_000
 """The maximum number of changes that are searched in a unit's queue, and again in its reports."""
@@ -37,51 +34,51 @@ SEARCHED = 20_000
 def current_time_ms(contact: Contact) -> int | None:
     """Return the cluster's time, or None if the local node's history may be outdated."""
     status = contact.status
-    if not status["writable"] or contact.is_partitioned(status["node"]):
+    if not status.writable or contact.is_partitioned(status.node):
         return None
-    ahead_ms = [member.get("clock_ms") for member in status["members"]]
+    ahead_ms = [member.clock_ms for member in status.members]
     return clocks.agreed_ms(time.time_ns() // 1_000_000, ahead_ms)
 
 
 def outages(session: Session, unit: str, *, is_elected: bool) -> list[Outage]:
     """Return the unit's outages, the oldest first. A unit that no longer `is_elected` has no
     ongoing outage. Raises Failure."""
-    events: list[Event] = []
+    events: list[KeyChange] = []
     complete_from = 0
     for key in (f"{UNITS}{unit}/", f"{AGENTS}{unit}/", f"{SERVICES}{unit}", BOOTS):
         found = list(islice(history(session, key, prefix=key.endswith("/")), SEARCHED))
         if len(found) == SEARCHED:
-            complete_from = max(complete_from, found[-1]["revision"] + 1)
+            complete_from = max(complete_from, found[-1].revision + 1)
         events += found
-    events = [each for each in events if each["revision"] >= complete_from]
-    events.sort(key=lambda each: each["revision"])
+    events = [each for each in events if each.revision >= complete_from]
+    events.sort(key=lambda each: each.revision)
     corrected = runs.corrected(_replay(events), _reported_runs(events))
     return [outage for outage in corrected if is_elected or outage.end_ms is not None]
 
 
-def _reported_runs(events: Iterable[Event]) -> Iterator[runs.Run]:
+def _reported_runs(events: Iterable[KeyChange]) -> Iterator[runs.Run]:
     restored_ms = 0
     for event in events:
         if _is_restore(event):
-            restored_ms = event["time_ms"]
-        if not text(event["key"]).startswith(AGENTS):
+            restored_ms = event.time_ms
+        if not event.key.startswith(AGENTS):
             continue
-        report = agents.decode(text(event.get("value")))
-        run = runs.run_in(report, event["node"], event["time_ms"])
+        report = agents.decode(event.text)
+        run = runs.run_in(report, event.node, event.time_ms)
         # Other hosts may have run the set in the part of the history that a restore has discarded.
         if run.stopped_ms is None or run.stopped_ms > restored_ms:
             yield run
 
 
-def _is_restore(event: Event) -> bool:
+def _is_restore(event: KeyChange) -> bool:
     """Return whether a restore or recovery has deleted the key."""
-    return event.get("value") is None and not event["node"]
+    return event.is_deletion and not event.node
 
 
-def _replay(events: Iterable[Event]) -> list[Outage]:
+def _replay(events: Iterable[KeyChange]) -> list[Outage]:
     """Return the outages that the changes of a unit's keys show. The last one may be ongoing."""
     replay = _Replay()
-    for _, changes in groupby(events, key=lambda event: event["revision"]):
+    for _, changes in groupby(events, key=lambda event: event.revision):
         replay.apply(list(changes))
     if replay.ongoing is None:
         return replay.ended
@@ -107,12 +104,12 @@ class _Replay:
         self._unconfirmed: dict[str, str] = {}
         """The node of each lease that has awaited its health check during the ongoing outage."""
 
-    def apply(self, changes: list[Event]) -> None:
+    def apply(self, changes: list[KeyChange]) -> None:
         """Apply the changes of one revision together, because they happened atomically."""
         before = dict(self._agents)
         for change in changes:
             apply_change(change, self._agents)
-        time_ms = changes[0]["time_ms"]
+        time_ms = changes[0].time_ms
         serving = [lease for lease, agent in self._agents.items() if agent.serves]
         if serving:
             self._resume(serving[0], before, time_ms)
@@ -123,7 +120,7 @@ class _Replay:
         if self.ongoing is not None:
             self.ongoing = self._updated(self.ongoing, before, changes[0])
 
-    def _updated(self, outage: Outage, before: dict[str, AgentKeys], change: Event) -> Outage:
+    def _updated(self, outage: Outage, before: dict[str, AgentKeys], change: KeyChange) -> Outage:
         """Return the ongoing outage with what the latest change shows about it."""
         holder = self._agents.get(self._holder)
         if outage.is_left_over and holder is None and self._holder in before:
@@ -168,18 +165,18 @@ class _Replay:
         if any(agent.status.is_held for agent in before.values()):
             self.ongoing = None  # A set in maintenance mode keeps running.
 
-    def _stop(self, before: dict[str, AgentKeys], change: Event) -> None:
+    def _stop(self, before: dict[str, AgentKeys], change: KeyChange) -> None:
         if _is_unobserved(self._agents):
             self._is_unobserved = True
         elif self._is_unobserved or self._holder in self._agents:
-            self.ongoing = Outage(self._node, change["time_ms"], change["time_ms"])
+            self.ongoing = Outage(self._node, change.time_ms, change.time_ms)
         else:
             self.ongoing = _ended_with_lease(before[self._holder], change)
 
 
-def _ended_with_lease(holder: AgentKeys, deletion: Event) -> Outage:
+def _ended_with_lease(holder: AgentKeys, deletion: KeyChange) -> Outage:
     """Return the outage of a holder whose keys showed a running set until their deletion."""
-    outage = Outage(holder.node, deletion["time_ms"], deletion["time_ms"])
+    outage = Outage(holder.node, deletion.time_ms, deletion.time_ms)
     if holder.is_isolated or not is_expiry(deletion, holder.node):
         return outage
     # No majority has heard from the holder for at least one TTL, but its clients may have.

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Iterable, Iterator
 
-from raftd.client.protocol import NODE
+from msgspec.structs import asdict
+
 from raftd.ha.base.formats import duration
+from raftd.ha.cluster import node_calls
 from raftd.ha.cluster.session import Session
+from raftd.reports import MemberEvents, RecordedEvent
 
 _TIMEOUT_MS = 2000
 _STARTS = {
@@ -21,25 +23,9 @@ _END_NO_TERM = {"committed", "disk-problem", "disk-recovered", "clone"}
 _DISKS = {"disk-full": "is full", "disk-slow": "is stalled on a write"}
 
 
-class MemberEvent(NamedTuple):
+class MemberEvent(RecordedEvent, frozen=True, kw_only=True):
     node: str
-    kind: str
-    time_ms: int
-    term: int
-    leader: str = ""
-    previous: str = ""
-    previous_term: int = 0
-    reason: str = ""
-    text: str = ""
-    silent: Sequence[str] = ()
-    duration_ms: int = 0
-    paused_ms: int = 0
-
-
-def _parse_event(node: str, fields: Mapping[str, Any]) -> MemberEvent:
-    """Return an event of `node`, without the fields that only a later release knows."""
-    known = {name: fields[name] for name in MemberEvent._fields if name in fields}
-    return MemberEvent(node, **known)
+    """The member that recorded the event."""
 
 
 class Records:
@@ -48,16 +34,16 @@ class Records:
     `events` lists them by node, oldest first. `missing` has the reason for each member whose events
     could not be fetched."""
 
-    def __init__(self, answer: Iterable[Mapping[str, Any]]) -> None:
+    def __init__(self, records: Iterable[MemberEvents]) -> None:
         self.events: dict[str, list[MemberEvent]] = {}
         self.missing: dict[str, str] = {}
         self._by_term: dict[int, list[MemberEvent]] = {}
-        for record in answer:
-            node = record["node"]
-            if record.get("missing"):
-                self.missing[node] = record["missing"]
+        for record in records:
+            node = record.node
+            if record.missing:
+                self.missing[node] = record.missing
                 continue
-            self.events[node] = [_parse_event(node, fields) for fields in record["events"]]
+            self.events[node] = [MemberEvent(node=node, **asdict(event)) for event in record.events]
         for event in self:
             self._by_term.setdefault(event.term, []).append(event)
 
@@ -90,7 +76,7 @@ class Records:
 def fetch(session: Session) -> Records:
     """Fetch the events of all members through the local node. Raises Failure."""
     timeout_ms = _TIMEOUT_MS if session.timeout is None else session.timeout_ms
-    return Records(session.call(f"{NODE}.GetEvents", {"timeout_ms": timeout_ms})["records"])
+    return Records(session.do(node_calls.events(timeout_ms)))
 
 
 def message(event: MemberEvent) -> str | None:

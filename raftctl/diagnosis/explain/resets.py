@@ -5,7 +5,8 @@ from __future__ import annotations
 from itertools import islice
 from typing import NamedTuple
 
-from raftctl.diagnosis.explain.moves import SEARCHED, history, text
+from raftctl.diagnosis.explain.history import history
+from raftctl.diagnosis.explain.moves import SEARCHED
 from raftd.ha.cluster.session import Session
 from raftd.workloads import agents
 from raftd.workloads.keys import AGENTS
@@ -26,9 +27,9 @@ def resets(session: Session, unit: str, since: int) -> list[Reset]:
     first: dict[Reset, int] = {}
     since_ms = 0
     for event in islice(history(session, f"{AGENTS}{unit}/", prefix=True), SEARCHED):
-        if event["revision"] <= since:
-            since_ms = max(since_ms, event["time_ms"])
-        if time_ms := agents.decode(text(event.get("value"))).reset_ms:
-            first[Reset(time_ms, event["node"])] = event["revision"]
+        if event.revision <= since:
+            since_ms = max(since_ms, event.time_ms)
+        if time_ms := agents.decode(event.text).reset_ms:
+            first[Reset(time_ms, event.node)] = event.revision
     reported = [reset for reset, revision in first.items() if revision > since]
     return sorted(reset for reset in reported if reset.time_ms >= since_ms)

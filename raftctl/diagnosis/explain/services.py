@@ -66,7 +66,7 @@ def explain_unit(session: Session, unit: str) -> dict[str, Any]:
         host_states[0].update(state=_LEFT_OVER, check=None)
     unknown = diagnosis.unknown
     if move is None and runs_on:
-        unknown = f"why it runs on {runs_on}: agents of raftd 0.1 do not record moves"
+        unknown = f"why it runs on {runs_on}: the history has no record of a move"
     doubt = _doubt(contact, runs_on)
     if doubt:
         unknown = f"{doubt}; {unknown}" if unknown else doubt
@@ -176,8 +176,8 @@ def _is_left_over(hosts: list[Candidate], all_outages: list[Outage]) -> bool:
 
 def _doubt(contact: Contact, runs_on: str | None) -> str:
     """Return what is unknown because the stored state may be outdated, or an empty string."""
-    if not contact.status["writable"]:
-        return f"whether this is still current ({contact.status['reason']})"
+    if not contact.status.writable:
+        return f"whether this is still current ({contact.status.reason})"
     if runs_on and (reason := contact.why_unconfirmed(runs_on)):
         return f"whether it still runs on {runs_on}, because {reason}"
     return ""
@@ -185,7 +185,7 @@ def _doubt(contact: Contact, runs_on: str | None) -> str:
 
 def _hosts(session: Session, unit: str, hosts: list[Candidate]) -> Iterator[dict[str, Any]]:
     prefix = f"{AGENTS}{unit}/"
-    reports = below(session, prefix, {"stale": True})
+    reports = below(session, prefix, stale=True)
     for each in hosts:
         report = agents.decode(reports.get(report_of(unit, each.lease).removeprefix(prefix), ""))
         yield {"node": each.node, "state": each.state, "check": report.check or None}

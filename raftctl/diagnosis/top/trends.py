@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import NamedTuple
 
-if TYPE_CHECKING:
-    from raftd.exposition import Sample
-    from raftd.ha.cluster.responses import Status
+from raftd.ha.cluster.node_calls import Measurement
+from raftd.reports import Sample
 
 
 class Unit(NamedTuple):
@@ -31,10 +30,10 @@ class Rates(NamedTuple):
 
 
 class Reading:
-    def __init__(self, answer: dict[str, Any]) -> None:
-        self.status: Status = answer["status"]
+    def __init__(self, measurement: Measurement) -> None:
+        self.status = measurement.status
         self._samples: dict[str, list[Sample]] = defaultdict(list)
-        for metric in answer["metrics"]:
+        for metric in measurement.metrics:
             for sample in metric["samples"]:
                 self._samples[sample["name"].removeprefix("raftd_")].append(sample)
 

@@ -9,7 +9,6 @@ import math
 import textwrap
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from rich.console import Group, RenderableType
 from rich.table import Table
@@ -20,9 +19,7 @@ from raftctl.output import findings_view
 from raftd.ha.base import formats
 from raftd.ha.base.text import clean, cut
 from raftd.ha.cluster import findings
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Status
+from raftd.reports import ClusterStatus
 
 BLOCKS, ASCII_BLOCKS = "▁▂▃▄▅▆▇█", "_.:-=+*#"
 _GOOD, _WARNING, _BAD = "green", "yellow", "bold red"
@@ -107,14 +104,14 @@ def _table(rows: Sequence[Row], width: int) -> Table:
     return table
 
 
-def _headline(status: Status, width: int) -> Text:
-    line = _text(f"{time.strftime('%H:%M:%S')}  {status['node']}  ", "bold")
-    if not status["writable"]:
-        text = clean(f"CANNOT WRITE: {status.get('reason')}")
+def _headline(status: ClusterStatus, width: int) -> Text:
+    line = _text(f"{time.strftime('%H:%M:%S')}  {status.node}  ", "bold")
+    if not status.writable:
+        text = clean(f"CANNOT WRITE: {status.reason}")
         return line.append(_text(cut(text, max(3, width - line.cell_len), "..."), _BAD))
-    spare = status["failures_tolerated"]
+    spare = status.failures_tolerated
     line.append("can write", _GOOD)
-    line.append(clean(f"  leader {status.get('leader')}  term {status['term']}"))
+    line.append(clean(f"  leader {status.leader}  term {status.term}"))
     return line.append(f"  tolerates {spare} failure{'' if spare == 1 else 's'}")
 
 
@@ -133,24 +130,21 @@ def _sizes(reading: Reading) -> Text:
     return _text("  ".join([*parts, "q quits"]))
 
 
-def _members(status: Status, name_width: int) -> list[Row]:
+def _members(status: ClusterStatus, name_width: int) -> list[Row]:
     rows: list[Row] = [("bold", ["MEMBER", "ROLE", "TERM", "APPLIED", "BEHIND", "UP", "VERSION"])]
-    unreachable_first = sorted(status["members"], key=lambda member: member["reachable"])
+    unreachable_first = sorted(status.members, key=lambda member: member.reachable)
     for member in unreachable_first:
-        role = member["role"] if member["reachable"] else "no answer"
-        uptime_ms = member.get("uptime_ms")
-        # Nodes up to 0.6.0 report a match of 0 if the leader does not know it.
-        is_lag_known = member["reachable"] or member.get("match_index")
+        role = member.role if member.reachable else "no answer"
         cells = [
-            cut(member["name"], name_width, "..."),
-            f"{role}, drained" if member.get("drained") else role,
-            member.get("term"),
-            member.get("applied_index"),
-            member.get("behind") if is_lag_known else None,
-            None if uptime_ms is None else formats.duration(uptime_ms),
-            member.get("version"),
+            cut(member.name, name_width, "..."),
+            f"{role}, drained" if member.drained else role,
+            member.term,
+            member.applied_index,
+            member.behind,
+            None if member.uptime_ms is None else formats.duration(member.uptime_ms),
+            member.version,
         ]
-        if not member["reachable"] or member.get("problem"):
+        if not member.reachable or member.problem:
             style = _BAD
         elif role == "leader":
             style = _GOOD
@@ -180,23 +174,23 @@ def _units(reading: Reading) -> list[Row]:
     return rows if rows[1:] else []
 
 
-def _findings(status: Status, width: int, height: int) -> list[Row]:
+def _findings(status: ClusterStatus, width: int, height: int) -> list[Row]:
     """Return the findings, wrapped to `width`. Half a cause can mislead, so a finding that does not
     fit into `height` lines is shown without its cause."""
-    ordered = sorted(findings.of(status), key=findings.is_muted)
+    ordered = sorted(status.findings, key=lambda finding: finding.muted)
     if not ordered:
         return [(_GOOD, ["No findings."])]
     rows: list[Row] = [("bold", ["FINDINGS (run raftctl doctor for fixes)"])]
     free_lines = max(0, height - len(rows) - len(ordered))
     for finding in ordered:
         style = _BAD if findings.is_critical(finding) else _WARNING
-        if findings.is_muted(finding):
+        if finding.muted:
             style = "dim"
-        label = f"{findings_view.mark(finding)}{finding['code']}"
+        label = f"{findings_view.mark(finding)}{finding.code}"
         text = clean(f"{label}  {findings.message(finding)}")
         lines = textwrap.wrap(text, max(3, width), subsequent_indent="  ", break_on_hyphens=False)
         if len(lines) - 1 > free_lines:
-            lines = [cut(clean(f"{label}  {finding['subject']}: ..."), width, "...")]
+            lines = [cut(clean(f"{label}  {finding.subject}: ..."), width, "...")]
         free_lines -= len(lines) - 1
         rows += [(style, [line]) for line in lines]
     return rows

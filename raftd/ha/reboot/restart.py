@@ -7,23 +7,19 @@ because no timer releases the turn after an interrupted restart.
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from raftd.client import calls
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster import findings
-from raftd.ha.cluster.session import Session, fetch_status
-from raftd.ha.cluster.survey import leases
+from raftd.ha.cluster import findings, lease_calls, node_calls
+from raftd.ha.cluster.session import Session
 from raftd.ha.local.files import Files
 from raftd.ha.reboot import comeback, turns
 from raftd.ha.reboot.steps import problem, wait_until_none, why_unsafe_to_stop
 from raftd.ha.reboot.this_host import Postponed, RebootHost
+from raftd.reports import ClusterStatus
 from raftd.workloads.finding_codes import Effect
 from raftd.workloads.reboots import NO_BOOT, Turn
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Status
 
 TURN_S = 300
 """If a node does not come back, no other node restarts or reboots for this long."""
@@ -64,16 +60,16 @@ def restart_node(session: Session, host: RebootHost, unit: str) -> str:
 def _take_turn(session: Session, host: RebootHost) -> tuple[str, int]:
     """Return the name of the node and the lease of its turn."""
     before = turns.read(session)
-    status: Status = fetch_status(session)  # type: ignore[assignment]
-    is_retry = before is not None and (before.node, before.boot) == (status["node"], NO_BOOT)
+    status = session.do(node_calls.status())
+    is_retry = before is not None and (before.node, before.boot) == (status.node, NO_BOOT)
     if before is not None and turns.is_in_use(before, status) and not is_retry:
         raise Postponed(turns.describe(before, status))
     # Otherwise, a rolling restart could close every etcd port.
     for finding in findings.with_effect(status, Effect.POSTPONES_OTHER_RESTARTS):
-        if finding["subject"] != status["node"]:
+        if finding.subject != status.node:
             raise Postponed(findings.message(finding))
     comeback.check(status, host, reboots=False)
-    name, now_ms = status["node"], turns.agreed_ms(status, int(host.time() * 1000))
+    name, now_ms = status.node, turns.agreed_ms(status, int(host.time() * 1000))
     lease = session.do(calls.grant(TURN_S)).id
     # With `drained`, a `raftctl reboot` that finds this turn releases it without an undrain.
     if not turns.take(session, before, Turn(name, NO_BOOT, drained=True, since_ms=now_ms), lease):
@@ -97,15 +93,20 @@ def _check_services(session: Session) -> None:
         if saved_lease is None or not files.permits() or files.hold() is not None:
             continue
         is_short = saved_lease.margins.ttl_s - saved_lease.margins.term_s < ABSENCE_S
-        if is_short and not leases(session).get(saved_lease.lease, {}).get("direct"):
+        if is_short and not _is_direct(session, saved_lease.lease):
             message = f"refused: {name} runs on this host, and its ttl is too short for a restart"
             raise Failure(f"{message} of the node: run `raftctl drain` first", ExitCode.REFUSED)
 
 
-def _port_problem(status: Status) -> str | None:
+def _is_direct(session: Session, lease_id: int) -> bool:
+    lease = session.do(lease_calls.leases(stale=True)).get(lease_id)
+    return lease is not None and bool(lease.direct)
+
+
+def _port_problem(status: ClusterStatus) -> str | None:
     """Return why a port of this node lacks its address, or None."""
     for finding in findings.with_effect(status, Effect.PROLONGS_RESTART):
-        if finding["subject"] == status["node"]:
+        if finding.subject == status.node:
             return findings.message(finding)
     return None
 

@@ -9,22 +9,18 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum, auto
-from typing import TYPE_CHECKING
 
 from raftd.client import calls
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
-from raftd.ha.cluster import findings
-from raftd.ha.cluster.session import Session, fetch_status
-from raftd.ha.cluster.survey import why_needed
+from raftd.ha.cluster import findings, node_calls
+from raftd.ha.cluster.session import Session
 from raftd.ha.reboot import comeback, host_services, turns, work
 from raftd.ha.reboot.this_host import CHECKS, Postponed, RebootHost
+from raftd.reports import ClusterStatus
 from raftd.workloads.finding_codes import Effect
 from raftd.workloads.keys import BLOCKED_REBOOTS
 from raftd.workloads.reboots import NO_BOOT, Turn, is_overdue
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Status
 
 _PAUSE_S = 1.0
 _LOCAL_DATA = "service-local-data"
@@ -65,7 +61,7 @@ class Steps:
         self._lock()
         turn = turns.read(self._session)
         status = self._status()
-        name = status["node"]
+        name = status.node
         if turn is not None and turn.node == name and turn.boot != self._host.boot_id():
             self._finish(turn)
             turn = None
@@ -133,8 +129,8 @@ class Steps:
         status = wait_until_none(self._session, self._host, why_unsafe_to_stop)
         findings.refuse_if_blocked(status, Effect.REFUSES_SWITCHOVER)
         self._check_idle(name)
-        own = turns.member(status, name)
-        drained = own is not None and own.get("drained") is True
+        own = status.member(name)
+        drained = own is not None and bool(own.drained)
         wanted = Turn(name, self._host.boot_id(), drained, self._now_ms(status))
         turns.take(self._session, before, wanted)
         turn = turns.read(self._session)
@@ -180,14 +176,12 @@ class Steps:
 
         The findings come from this node's state, so call this after a linearizable read."""
         status = self._status()
-        if "findings" not in status:  # the daemon is still raftd 0.1
-            return why_needed(self._session, name)
-        blocking = [finding for finding in status["findings"] if finding["blocks_reboot"]]
-        pinned = [finding["subject"] for finding in blocking if finding["code"] == _LOCAL_DATA]
+        blocking = [finding for finding in status.findings if finding.blocks_reboot]
+        pinned = [finding.subject for finding in blocking if finding.code == _LOCAL_DATA]
         if pinned and self._on_local_data is not OnLocalData.ACCEPT:
             return self._block_for_data(name, pinned)
         for finding in blocking:
-            is_accepted = finding["subject"] in pinned and finding["code"] in _NO_FAILOVER
+            is_accepted = finding.subject in pinned and finding.code in _NO_FAILOVER
             if not is_accepted:
                 return f"{findings.message(finding)}; run `raftctl doctor` for a suggested fix"
         return None
@@ -213,17 +207,17 @@ class Steps:
             self._undrain()
         turns.release(self._session, turn)
 
-    def _status(self) -> Status:
-        return fetch_status(self._session)  # type: ignore[return-value]
+    def _status(self) -> ClusterStatus:
+        return self._session.do(node_calls.status())
 
-    def _now_ms(self, status: Status) -> int:
+    def _now_ms(self, status: ClusterStatus) -> int:
         return turns.agreed_ms(status, int(self._host.time() * 1000))
 
 
-def _ours_and_theirs(turn: Turn | None, status: Status) -> tuple[Turn | None, Turn | None]:
+def _ours_and_theirs(turn: Turn | None, status: ClusterStatus) -> tuple[Turn | None, Turn | None]:
     """Return the turn as the first item if this host has it, or as the second if another member
     has it. Both items are None if the turn is free."""
-    if turn is not None and turn.node == status["node"]:
+    if turn is not None and turn.node == status.node:
         return turn, None
     if turn is not None and turns.is_in_use(turn, status):
         return None, turn
@@ -231,12 +225,12 @@ def _ours_and_theirs(turn: Turn | None, status: Status) -> tuple[Turn | None, Tu
 
 
 def wait_until_none(
-    session: Session, host: RebootHost, find: Callable[[Status], str | None]
-) -> Status:
+    session: Session, host: RebootHost, find: Callable[[ClusterStatus], str | None]
+) -> ClusterStatus:
     """Poll until `find` reports no problem, and return that status. Raises Failure on timeout."""
     end = host.monotonic() + session.seconds
     while True:
-        status: Status = fetch_status(session)  # type: ignore[assignment]
+        status = session.do(node_calls.status())
         if (reason := find(status)) is None:
             return status
         if host.monotonic() >= end:
@@ -244,40 +238,40 @@ def wait_until_none(
         host.sleep(_PAUSE_S)
 
 
-def problem(status: Status) -> str | None:
+def problem(status: ClusterStatus) -> str | None:
     """Return why this node is not healthy yet, or None."""
-    own = turns.member(status, status["node"])
+    own = status.member(status.node)
     if own is None:
-        return f"{status['node']} is not a member"
-    if trouble := own.get("problem"):
-        return f"{own['name']}: {trouble}"
-    if not status["writable"]:
-        return f"the cluster cannot write: {status.get('reason')}"
-    if reason := own.get("why_not_spare"):  # the next host could not stop yet
-        return f"{own['name']} {reason}"
+        return f"{status.node} is not a member"
+    if own.problem:
+        return f"{own.name}: {own.problem}"
+    if not status.writable:
+        return f"the cluster cannot write: {status.reason}"
+    if own.why_not_spare:  # the next host could not stop yet
+        return f"{own.name} {own.why_not_spare}"
     return None
 
 
-def why_unsafe_to_stop(status: Status, node: str | None = None) -> str | None:
+def why_unsafe_to_stop(status: ClusterStatus, node: str | None = None) -> str | None:
     """Return why it is unsafe to stop the node, by default the local one, or None."""
-    node = node or status["node"]
-    if not status["writable"]:
-        return f"the cluster cannot write: {status.get('reason')}"
-    if node not in status["must_not_stop"]:
+    node = node or status.node
+    if not status.writable:
+        return f"the cluster cannot write: {status.reason}"
+    if node not in status.must_not_stop:
         return None
-    for each in findings.of(status):
-        would_not_start = each["code"] == "next-start-fails" and each["subject"] == node
-        if each["code"] == "data-deleted" or (would_not_start and status["failures_tolerated"]):
+    for each in status.findings:
+        would_not_start = each.code == "next-start-fails" and each.subject == node
+        if each.code == "data-deleted" or (would_not_start and status.failures_tolerated):
             return findings.message(each)
-    voters = [member for member in status["members"] if member["voter"]]
-    silent = [voter["name"] for voter in voters if not voter["reachable"]]
+    voters = [member for member in status.members if member.voter]
+    silent = [voter.name for voter in voters if not voter.reachable]
     reasons = [f"no response from {', '.join(silent)}"] if silent else []
     for voter in voters:
-        reason = voter.get("why_not_spare")
-        if reason and voter["reachable"]:
-            reasons.append(f"{voter['name']} {reason}")
-    for finding in findings.of(status):
-        if finding["code"] == "no-tolerance" and not reasons:  # a link between two voters is down
+        reason = voter.why_not_spare
+        if reason and voter.reachable:
+            reasons.append(f"{voter.name} {reason}")
+    for finding in status.findings:
+        if finding.code == "no-tolerance" and not reasons:  # a link between two voters is down
             return findings.message(finding)
-    why = "; ".join(reasons) or f"a quorum is {status['quorum']} of {status['voters']} voters"
+    why = "; ".join(reasons) or f"a quorum is {status.quorum} of {status.voters} voters"
     return f"the cluster cannot write without {node}: {why}"

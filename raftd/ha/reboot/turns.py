@@ -3,22 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
 
-from raftd.client.protocol import KV
+from msgspec.structs import replace
+
+from raftd.client.values import Delete, Put
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster import encoding
+from raftd.ha.cluster import conditional
 from raftd.ha.cluster.session import Session
+from raftd.reports import ClusterStatus
 from raftd.workloads import clocks, reboots
 from raftd.workloads.keys import REBOOT
 from raftd.workloads.reboots import Turn
 
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Event, Member, Status
-
-_KEY = encoding.wire(REBOOT.encode())
 FREE_IT = f"run `raftctl kv delete {REBOOT}` to let other hosts reboot"
 
 
@@ -26,24 +24,21 @@ def read(session: Session, *, stale: bool = False) -> Turn | None:
     """Return the current turn, or None if no host has it. Raises Failure.
 
     Unless the read is `stale`, this node has then applied everything committed before the call."""
-    asked = {"key": _KEY, "limit": 1, "stale": stale, "timeout_ms": session.timeout_ms}
-    events: list[Event] = session.call(f"{KV}.History", asked)["events"]
-    value = events[0].get("value") if events else None
-    if value is None:
+    written = conditional.last_change(session, REBOOT, stale=stale)
+    if written is None:
         return None
     try:
-        return reboots.read(encoding.from_wire(value), events[0]["time_ms"], events[0]["revision"])
+        return reboots.read(written.value or b"", written.time_ms or 0, written.revision)
     except ValueError:
         message = f"the key {REBOOT} does not contain a valid reboot turn; {FREE_IT}"
         raise Failure(message, ExitCode.REFUSED) from None
 
 
-def take(session: Session, before: Turn | None, turn: Turn, lease: int = 0) -> bool:
+def take(session: Session, before: Turn | None, turn: Turn, lease: int | None = None) -> bool:
     """Take the turn. Return False if it has changed since it was `before`. Raises Failure."""
-    put: dict[str, object] = {"put": _KEY, "value": encoding.wire(reboots.encode(turn))}
-    if lease:
-        put["lease"] = lease
-    return _change(session, 0 if before is None else before.revision, put)
+    revision = conditional.ABSENT if before is None else before.revision
+    put = Put(REBOOT, reboots.encode(turn), lease=lease)
+    return conditional.write(session, {REBOOT: revision}, put)
 
 
 def keep_drained(session: Session, node: str) -> None:
@@ -73,23 +68,10 @@ def update(session: Session, turn: Turn, change: Callable[[Turn], Turn]) -> Turn
 
 def release(session: Session, turn: Turn) -> None:
     """Release the turn, unless it has changed since it was read. Raises Failure."""
-    _change(session, turn.revision, {"delete": _KEY})
+    conditional.write(session, {REBOOT: turn.revision}, Delete(REBOOT))
 
 
-def _change(session: Session, revision: int, operation: dict[str, object]) -> bool:
-    asked = {
-        "compare": [{"key": _KEY, "modified": revision}],
-        "then": [operation],
-        "timeout_ms": session.timeout_ms,
-    }
-    return session.call(f"{KV}.Txn", asked, changes=True)["succeeded"] is True
-
-
-def member(status: Status, name: str) -> Member | None:
-    return next((each for each in status["members"] if each["name"] == name), None)
-
-
-def describe(turn: Turn, status: Status) -> str:
+def describe(turn: Turn, status: ClusterStatus) -> str:
     """Describe which host has the turn, since when, and what it is waiting for."""
     since = formats.moment(turn.since_ms)
     if turn.boot == reboots.NO_BOOT:
@@ -97,14 +79,14 @@ def describe(turn: Turn, status: Status) -> str:
     return f"{turn.node} has had the turn to reboot since {since}: {_state(turn, status)}"
 
 
-def _state(turn: Turn, status: Status) -> str:
-    holder = member(status, turn.node)
+def _state(turn: Turn, status: ClusterStatus) -> str:
+    holder = status.member(turn.node)
     if holder is None:
         return "it is no longer a member, so the next host may reboot"
-    if not holder["reachable"]:
+    if not holder.reachable:
         return "it does not respond"
-    if problem := holder.get("problem"):
-        return problem
+    if holder.problem:
+        return holder.problem
     if turn.failed:
         return reboots.describe_failed(turn)
     if turn.services:
@@ -112,26 +94,30 @@ def _state(turn: Turn, status: Status) -> str:
     return "its node is healthy; run `journalctl -u raftd-reboot` on that host"
 
 
-def is_in_use(turn: Turn, status: Status) -> bool:
+def is_in_use(turn: Turn, status: ClusterStatus) -> bool:
     """Return whether the turn's holder is still a member. The turn of a removed host is free."""
-    return member(status, turn.node) is not None
+    return status.member(turn.node) is not None
 
 
-def agreed_ms(status: Status, own_ms: int) -> int:
-    return clocks.agreed_ms(own_ms, (each.get("clock_ms") for each in status["members"]))
+def agreed_ms(status: ClusterStatus, own_ms: int) -> int:
+    return clocks.agreed_ms(own_ms, (member.clock_ms for member in status.members))
 
 
-def warn(session: Session, answer: dict[str, Any], own_ms: int) -> dict[str, Any]:
-    """Return the daemon's status, with a warning added if a host has had the turn for too long."""
-    status: Status = answer  # type: ignore[assignment]
+def with_warning(session: Session, status: ClusterStatus, own_ms: int) -> ClusterStatus:
+    """Return the status, with a warning added to a member that has had the turn for too long."""
     try:
         turn = read(session, stale=True)
-        holder = None if turn is None else member(status, turn.node)
     except Failure:
-        return answer
-    if turn is None or holder is None:
-        return answer
-    if reboots.is_overdue(turn, now_ms := agreed_ms(status, own_ms)):
-        age = formats.duration(now_ms - turn.since_ms)
-        holder["warnings"].append(f"has had the turn to reboot for {age}, which blocks other hosts")
-    return answer
+        return status
+    now_ms = agreed_ms(status, own_ms)
+    if turn is None or not reboots.is_overdue(turn, now_ms):
+        return status
+    age = formats.duration(now_ms - turn.since_ms)
+    warning = f"has had the turn to reboot for {age}, which blocks other hosts"
+    members = tuple(
+        replace(member, warnings=(*member.warnings, warning))
+        if member.name == turn.node
+        else member
+        for member in status.members
+    )
+    return replace(status, members=members)
