@@ -154,7 +154,9 @@ def test_the_commands_exist(page: Path) -> None:
         assert {word for word in words if word.startswith("-") and word != "-"} <= options, words
 
 
-@pytest.mark.parametrize("page", [*PAGES, *FOR_DEVELOPERS], ids=lambda page: page.name)
+@pytest.mark.parametrize(
+    "page", [*PAGES, *FOR_DEVELOPERS, REPOSITORY / "tests/README.md"], ids=lambda page: page.name
+)
 def test_each_link_leads_to_an_existing_file_and_heading(page: Path) -> None:
     for target in re.findall(r"\]\(([^)]+)\)", page.read_text()):
         name, _, heading = target.partition("#")

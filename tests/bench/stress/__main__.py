@@ -88,7 +88,7 @@ class Stage(ExitStack):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="bench-stress", description=__doc__)
+    parser = argparse.ArgumentParser(prog="stress", description=__doc__)
     known = [*loads.LOADS, *CONDITIONS, "overload"]
     parser.add_argument("--only", default="", metavar="NAME,…", help=", ".join(known))
     parser.add_argument("--seconds", type=float, default=15, help="for each row (15)")
