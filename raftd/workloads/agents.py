@@ -1,8 +1,9 @@
 """`Report`: what an agent publishes about its set, in a key with its lease (`keys.report_of`).
 
 An agent writes its report whenever a field changes. The report has no start time for the phase,
-because the key's history provides that from a single clock. Agents of raftd 0.2 neither write nor
-read reports. Nothing is therefore concluded from a missing report, and `choose` never uses one.
+because the key's history provides that from a single clock. An agent joins the queue before it
+reports, and a write can fail. Nothing is therefore concluded from a missing report, and `choose`
+never uses one.
 """
 
 from __future__ import annotations
@@ -11,7 +12,9 @@ import json
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from raftd.workloads.services import fields
+from raftd.workloads import plain_warnings, stored_json
+from raftd.workloads.fact_codes import AgentFact, Code
+from raftd.workloads.plain_warnings import PlainWarnings
 from raftd.workloads.set_records import CONTAINERS
 
 # The phases.
@@ -41,10 +44,12 @@ CHECK_FAILS = "fails"
 
 _HANDOVER_MS = 5_000
 """A start that follows a stop within this time belongs to the same move."""
+_CAPABILITIES = {"kills_slices": True, "checks_disks": True}
+"""Without these fields in a report, a node of raftd 0.7 reports the agent as too old to be safe."""
 
 
 class Report(NamedTuple):
-    """An agent's report, which is stored as a JSON object with these fields."""
+    """An agent's report, which is stored as a JSON object with these fields and `PlainWarnings`."""
 
     phase: str = ""
     units: tuple[str, ...] = ()
@@ -52,9 +57,9 @@ class Report(NamedTuple):
     obstacles: tuple[str, ...] = ()
     """The reasons why the set cannot start, or could not start again. A standby also publishes the
     first reason in the queue, after CANNOT_START."""
+    facts: tuple[AgentFact, ...] = ()
+    """The agent's warnings about the set, its settings and its commands."""
     settings: str = ""
-    """A warning about the configuration: for example, the settings file has changed since the agent
-    read it, or the set has gained units that are not running."""
     conflicts: tuple[tuple[str, str], ...] = ()
     """The set's addresses that another device also uses, each with that device's MAC address."""
     fence: str = ""
@@ -68,9 +73,6 @@ class Report(NamedTuple):
     failure: str = ""
     """Why the holder would fail over to an eligible standby, for example after a crash loop."""
     unprotected: tuple[str, ...] = ()
-    """Why a container or another foreign workload of the set could outlive the lock."""
-    kills_slices: bool = False
-    """False for an agent of raftd 0.3, which stops the slices of its set but does not kill them."""
     foreign_disks: tuple[str, ...] = ()
     """The units through which the set uses DRBD resources that raftd does not manage."""
     check: str = ""
@@ -81,8 +83,6 @@ class Report(NamedTuple):
     """How long before the first report with this failure the last passing probe began, or 0."""
     in_effect: tuple[str, ...] = ()
     """The settings that should be equal on all hosts, each as "name = value"."""
-    warnings: tuple[str, ...] = ()
-    """The ways in which valid settings weaken the health check."""
     unused_files: tuple[str, ...] = ()
     """The host's settings files for which no agent is running there."""
     failed_jobs: tuple[str, ...] = ()
@@ -90,8 +90,6 @@ class Report(NamedTuple):
     notify_failure: str = ""
     disks: tuple[str, ...] = ()
     """The replicated disks in the set, including those that do not start with it."""
-    checks_disks: bool = False
-    """False for an agent of raftd 0.4.0 or earlier, which ignores raftd.workloads.disk_users."""
     local_data: tuple[str, ...] = ()
     """The holder's directories with data that would not move with the set. On a standby, these are
     the mount points of file systems that differ from the recorded ones."""
@@ -112,19 +110,19 @@ class Report(NamedTuple):
     awaited_holder: str = ""
     """The node whose hold from before a restore or recovery keeps this host from starting."""
     version: str = ""
-    """The version of raftd that the agent runs. Empty for 0.5.0 and earlier."""
+    """The version of raftd that the agent runs."""
     mounts: tuple[str, ...] = ()
-    """The set's mounts, including those that do not start with it. Empty for 0.6.0 and earlier."""
+    """The set's mounts, including those that do not start with it."""
     start_age_ms: int = 0
     """How long before this report the set came into service on this host. The three ages are only
-    in the first report after a start or stop. Otherwise, and for 0.6.0 and earlier, they are 0."""
+    in the first report after a start or stop. Otherwise, they are 0."""
     last_up_age_ms: int = 0
     """How long before this report the set was last seen in service, if it has stopped since."""
     stop_age_ms: int = 0
     """How long before this report the set was first seen out of service."""
     preflight: str = ""
     """The state of a standby's preflight command, with the values of `check`. Empty if there is no
-    such command, on the holder, and for 0.6.0 and earlier. No agent acts on another's result."""
+    such command, and on the holder. No agent acts on another's result."""
     preflight_failure: str = ""
     """The exit status or timeout with which the last run of the preflight command has failed."""
     machine: str = ""
@@ -134,13 +132,17 @@ class Report(NamedTuple):
     outside_mounts: tuple[str, ...] = ()
     """Where the holder has mounted the set's shared disks again, so that a stop cannot finish."""
 
+    def texts(self, code: Code) -> list[str]:
+        """Return the text of each fact with this code."""
+        return [fact.text for fact in self.facts if fact.code == code]
+
     @property
     def possible_hazards(self) -> tuple[str, ...]:
         """`hazards`, or for an agent that does not report them, everything that could be one."""
         if self.machine:
             return self.hazards
         mounts = [name for name in self.units if name.endswith((".mount", ".automount"))]
-        containers = [CONTAINERS] if self.unprotected else []
+        containers = [CONTAINERS] if self.texts(Code.UNPROTECTED) else []
         return (*self.mounts, *mounts, *self.foreign_disks, *containers)
 
     @property
@@ -179,17 +181,17 @@ class Change(NamedTuple):
 
 
 def encode(report: Report) -> str:
-    return json.dumps(report._asdict())
+    plain = plain_warnings.from_facts(report.facts)
+    return json.dumps(report._asdict() | plain._asdict() | _CAPABILITIES)
 
 
 def decode(value: str | bytes) -> Report:
     """Parse a report. Missing and invalid fields get their defaults, which mean unknown."""
-    found = fields(Report()._asdict(), value)
-    pairs = [
-        each for each in found.pop("conflicts", ()) if isinstance(each, list) and len(each) == 2
-    ]
-    found |= {name: tuple(map(str, each)) for name, each in found.items() if type(each) is tuple}
-    return Report(**found, conflicts=tuple((str(address), str(mac)) for address, mac in pairs))
+    report = stored_json.decode(Report(), value)
+    if report.facts:
+        return report
+    plain = stored_json.decode(PlainWarnings(), value)
+    return report._replace(facts=plain_warnings.to_facts(plain))
 
 
 def busy_since(changes: Iterable[Change]) -> int | None:

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from raftd.workloads import agents
 from raftd.workloads.agents import HOLDING, RUNNING, Change, Report
+from raftd.workloads.fact_codes import Code
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 
@@ -63,7 +64,7 @@ class Service(NamedTuple):
 
     @property
     def says_it_runs(self) -> bool:
-        """Whether the holder reports a running set. An agent of raftd 0.2 uses only the queue."""
+        """Whether the holder reports a running set. Without a report, the queue decides."""
         if not self.candidates:
             return False
         holder = self.candidates[0]
@@ -105,7 +106,8 @@ class Service(NamedTuple):
             return False
         last, end = found
         is_other_set = bool(last.units and holder.units) and last.units != holder.units
-        if last.phase == HOLDING or last.settings or is_other_set:
+        may_be_incomplete = last.texts(Code.SET_INCOMPLETE) or last.texts(Code.UNCODED)
+        if last.phase == HOLDING or may_be_incomplete or is_other_set:
             return True  # it may have been stopped, or have lacked its address
         has_vanished = not end.report.phase  # perhaps all hosts were off
         return has_vanished or now_ms - end.time_ms > SLOW_MS

@@ -12,8 +12,8 @@ from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from raftd.workloads import disk_rules as rules
+from raftd.workloads import stored_json
 from raftd.workloads.disk_rules import Listing, View
-from raftd.workloads.services import fields
 
 # The states of a copy.
 CURRENT, STALE, SYNCING, UNCONFIRMED = "current", "stale", "syncing", "unconfirmed"
@@ -84,7 +84,7 @@ class Report(NamedTuple):
     outside_link: str = ""
     """A symbolic link to data that is not replicated, as "LINK -> TARGET"."""
     directory_bytes: int = -1
-    """The size of the files that this host could import, MEASURING, or -1 for raftd 0.4."""
+    """The size of the files that this host could import, MEASURING, or -1 if it is unknown."""
 
     @property
     def path(self) -> str:
@@ -157,12 +157,10 @@ def encode(value: Record | Report) -> str:
 
 def decode_record(value: str | bytes) -> Record | None:
     """Parse a record. Return None if it is invalid, which counts as a missing record."""
-    found = Record(**fields(Record()._asdict(), value))
-    words = (*found.hosts, *found.addresses, *found.copies, *found.owners, *found.current)
-    is_plain = found.id.isalnum() and found.secret.isalnum()  # Both are passed to DRBD.
-    if not is_plain or not all(isinstance(each, str) for each in words):
-        return None
-    return found if len(set(found.hosts)) == len(found.hosts) == len(found.addresses) == 2 else None
+    record = stored_json.decode(Record(), value)
+    is_plain = record.id.isalnum() and record.secret.isalnum()  # Both are passed to DRBD.
+    has_two_hosts = len(set(record.hosts)) == len(record.hosts) == len(record.addresses) == 2
+    return record if is_plain and has_two_hosts else None
 
 
 def decode_all(records: Mapping[str, str], reports: Mapping[str, str]) -> dict[str, Disk]:
@@ -176,4 +174,5 @@ def decode_all(records: Mapping[str, str], reports: Mapping[str, str]) -> dict[s
 
 
 def _decode_report(value: str) -> Report:
-    return Report(View(**fields(View()._asdict(), value)), **fields(Report()._asdict(), value))
+    view = stored_json.decode(View(), value)  # Its fields are stored among those of the report.
+    return stored_json.decode(Report(), value)._replace(view=view)

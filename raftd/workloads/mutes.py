@@ -11,8 +11,8 @@ import json
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from raftd.workloads import stored_json
 from raftd.workloads.finding_codes import CODES, WARNING
-from raftd.workloads.services import fields
 
 MUTABLE = [code for code, kind in CODES.items() if kind.can_be_muted]
 
@@ -43,7 +43,7 @@ def decode_all(records: Mapping[str, str]) -> dict[str, Mute]:
     found = {}
     for name, value in records.items():
         code, slash, subject = name.partition("/")
-        until_ms = fields({"until_ms": 0}, value).get("until_ms", -1)
+        until_ms = stored_json.valid_fields(Mute, value).get("until_ms", -1)
         if code in MUTABLE and until_ms >= 0 and (subject or not slash):
             found[name] = Mute(code, subject, until_ms)
     return found

@@ -9,7 +9,7 @@ import json
 from collections.abc import Collection, Sequence
 from typing import NamedTuple, Protocol
 
-from raftd.workloads import services
+from raftd.workloads import services, stored_json
 from raftd.workloads.services import AGENT_STOPPED, Candidate, Move
 from raftd.workloads.status import Status
 
@@ -44,15 +44,14 @@ def encode(preference: Preference) -> str:
 
 def decode(value: str | bytes) -> Preference:
     """Parse a preference. Missing and invalid fields get their defaults, which prefer no host."""
-    found = Preference(**services.fields(Preference()._asdict(), value))
-    return found._replace(nodes=tuple(map(str, found.nodes)))
+    return stored_json.decode(Preference(), value)
 
 
 def last_holder(holder: Stored | None, service: Stored | None) -> str | None:
     """Return the node that has the newest data, or None if the set failed there or was moved away.
 
     The arguments are the unit's keys under HOLDERS and SERVICES. The first is written before a
-    start. The second is written after a start and after a stop, also by agents of raftd 0.2."""
+    start. The second is written after a start and after a stop."""
     if holder is not None and (service is None or holder.modified > service.modified):
         return holder.value.decode(errors="replace")
     move = services.decode(Move(), service.value if service else "")

@@ -10,8 +10,9 @@ from __future__ import annotations
 import json
 from binascii import a2b_base64
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, Protocol, TypeVar
 
+from raftd.workloads import stored_json
 from raftd.workloads.keys import UNITS
 from raftd.workloads.status import VETOED, Status
 
@@ -64,6 +65,25 @@ class Candidate(NamedTuple):
         return self.state.startswith(Status.CANNOT_START + VETOED)
 
 
+class LockClaim(Protocol):
+    """A request for a lock, as a node lists it."""
+
+    @property
+    def lock(self) -> bytes: ...
+
+    @property
+    def node(self) -> str: ...
+
+    @property
+    def lease(self) -> int: ...
+
+    @property
+    def process(self) -> bytes: ...
+
+    @property
+    def since_ms(self) -> int: ...
+
+
 class Hold(NamedTuple):
     """The value of HOLDS + unit. The key belongs to `lease`."""
 
@@ -112,8 +132,8 @@ def choose(
     node is `wanted`. A broken host is tried only if it is wanted, or if the unit runs nowhere.
     `order` has the nodes that take precedence if the set has not started.
 
-    Agents of raftd 0.2 compare only the first three elements of `standing`. Later elements may only
-    break their ties, or older and newer agents would pass the lock back and forth indefinitely.
+    The agents of the previous release apply their version of this rule to the same queue. If the
+    versions prefer different hosts, the agents pass the lock back and forth indefinitely.
     """
 
     def trouble(candidate: Candidate) -> int:
@@ -160,6 +180,18 @@ def better(
         wanted = None
     chosen = choose(found, wanted, drained, order)
     return None if chosen is None or chosen is found[0] else chosen
+
+
+def queues(claims: Iterable[LockClaim]) -> dict[str, list[Candidate]]:
+    """Return the candidates for each unit. Claims for other locks are ignored."""
+    candidates: dict[str, list[Candidate]] = {}
+    for claim in claims:
+        lock = claim.lock.decode(errors="replace")
+        if lock.startswith(UNITS):
+            state = claim.process.decode(errors="replace")
+            candidate = Candidate(claim.node, claim.lease, state, claim.since_ms)
+            candidates.setdefault(lock.removeprefix(UNITS), []).append(candidate)
+    return candidates
 
 
 def by_unit(claims: Sequence[Mapping[str, Any]]) -> dict[str, list[Candidate]]:
@@ -217,7 +249,7 @@ def encode(record: Hold | Move) -> str:
 
 def decode(empty: R, value: str | bytes) -> R:
     """Parse a record. Missing and invalid fields keep the values that they have in `empty`."""
-    return empty._replace(**fields(empty._asdict(), value))
+    return stored_json.decode(empty, value)
 
 
 def fields(usual: Mapping[str, object], value: str | bytes) -> dict[str, Any]:

@@ -12,11 +12,11 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterable, Mapping
 from enum import StrEnum
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from raftd.workloads import keys, mutes, services
+from raftd.workloads import keys, mutes, services, stored_json
 from raftd.workloads.preferences import Stored
-from raftd.workloads.services import Move, fields
+from raftd.workloads.services import Move
 
 FENCE = "fence"
 EXCLUSIVE = "exclusive"
@@ -209,7 +209,7 @@ def load(unit: str, get: Get, cluster: str) -> SetRecord:
     claim = DataClaim()
     is_unknown = bool(needs.local_data)
     if claim_item is not None:
-        claim = DataClaim(**_decode(claim._asdict(), claim_item.value))
+        claim = stored_json.decode(claim, claim_item.value)
         is_superseded = _has_run_since(claim_item.modified, claim.node, holder, move)
         is_unknown = claim.cluster != cluster or is_superseded
 
@@ -219,7 +219,7 @@ def load(unit: str, get: Get, cluster: str) -> SetRecord:
 
 
 def decode_needs(value: str | bytes) -> Needs:
-    return Needs(**_decode(Needs()._asdict(), value))
+    return stored_json.decode(Needs(), value)
 
 
 def keys_read(unit: str) -> list[str]:
@@ -261,17 +261,6 @@ def _first_needs(unit: str, get: Get, *, has_run: bool) -> Needs:
 def _mute_keys(unit: str) -> list[str]:
     subjects = {unit, unit.removesuffix(".service")}
     return [f"{_LOCAL_DATA_MUTE}/{subject}" for subject in sorted(subjects)]
-
-
-def _decode(defaults: Mapping[str, object], value: str | bytes) -> dict[str, Any]:
-    """Return the valid fields of a JSON object. Its arrays and objects contain only strings."""
-    decoded = fields(defaults, value)
-    for name, field in decoded.items():
-        if isinstance(field, tuple):
-            decoded[name] = tuple(map(str, field))
-        elif isinstance(field, dict):
-            decoded[name] = {key: str(text) for key, text in field.items()}
-    return decoded
 
 
 def _local_data(needs: Needs, setup: Setup) -> tuple[str, ...]:

@@ -11,7 +11,7 @@ from raftd.ha.base import formats, text
 from raftd.ha.base.margins import CLOCK_FACTOR
 from raftd.ha.cluster import survey
 from raftd.ha.local.files import Files
-from raftd.ha.local.settings_review import false_match
+from raftd.ha.local.settings_review import full_pgrep
 from raftd.ha.provision.plan import Plan, agent_unit
 from raftd.ha.systemd.unit import disk_of, ip_of
 from raftd.workloads.services import Candidate, fields
@@ -134,7 +134,7 @@ def about_hosts(plan: Plan, queue: Sequence[Candidate], status: Mapping[str, Any
     elif len({node, *(each.node for each in queue)} - unable) < 2:
         lack = "no eligible standby" if unable else "no standby"
         yield f"{plan.unit} has {lack} at present, so the loss of one host would stop it"
-    if check and (warning := false_match(check, [plan.unit], node)):
+    if check and (warning := full_pgrep(check)):
         yield f"{plan.unit}: {warning}"
     if any(each.node == node and each.status is Status.BROKEN for each in queue):
         yield f"after a repair, run `raftctl units reset-failed {quote(plan.unit)} {node}`"

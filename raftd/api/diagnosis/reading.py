@@ -110,13 +110,11 @@ class WorkloadReader:
         """Return the lock queue of each unit. This takes a single query, because on a busy host
         every query waits a long time for its thread."""
         name = keys.UNITS.removesuffix("/").encode()
-        found: dict[str, list[Candidate]] = {}
-        for each in await self._locks.list(
+        claims = await self._locks.list(
             name, below=True, stale=True, caller=self._caller, timeout=self._timeout
-        ):
-            candidate = Candidate(each.node, each.lease, _text(each.process), each.since_ms)
-            found.setdefault(_text(each.lock).removeprefix(keys.UNITS), []).append(candidate)
-        return {unit: services.merge_hold(queue) for unit, queue in found.items() if unit}
+        )
+        queues = services.queues(claims)
+        return {unit: services.merge_hold(queue) for unit, queue in queues.items() if unit}
 
     async def _service(
         self, unit: str, queue: list[Candidate], reports: Mapping[str, Item], move: Item | None

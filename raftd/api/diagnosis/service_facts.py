@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from shlex import quote
 from typing import NamedTuple
 
+from raftd.findings import Finding, by_host, finding
 from raftd.reports import ClusterStatus
 from raftd.workloads import clocks
 from raftd.workloads.agents import Report
@@ -21,6 +23,14 @@ _DOWN = {
     Condition.FAILED,
     Condition.OVERDUE,
 }
+
+
+class Problem(NamedTuple):
+    """What is wrong on the host of one node."""
+
+    node: str
+    text: str
+    never_muted: bool = False
 
 
 class ServiceFacts(NamedTuple):
@@ -59,6 +69,25 @@ class ServiceFacts(NamedTuple):
     @property
     def quoted_agent(self) -> str:
         return quote(agent_of(self.unit))
+
+    def reported(self, finding_code: str, candidates: Iterable[Candidate]) -> list[Problem]:
+        """Return the facts in the reports of these candidates that belong to a finding."""
+        problems = []
+        for candidate in candidates:
+            for fact in self.service.report(candidate).facts:
+                if fact.kind.finding == finding_code:
+                    never_muted = not fact.kind.can_be_muted
+                    problems.append(Problem(candidate.node, fact.text, never_muted))
+        return problems
+
+    def finding_of(self, code: str, problems: list[Problem], cause: str, command: str) -> Finding:
+        """Return the finding about these problems, with a command for the host of the first."""
+        never_muted = any(problem.never_muted for problem in problems)
+        return finding(code, self.unit, cause, command, problems[0].node, never_muted=never_muted)
+
+
+def describe(problems: Iterable[Problem]) -> str:
+    return by_host((problem.node, problem.text) for problem in problems)
 
 
 def collect(

@@ -3,18 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import NamedTuple
 
-from raftd.api.diagnosis.service_facts import SHOW_FENCES, ServiceFacts
-from raftd.findings import Finding, by_host, finding
-from raftd.workloads import agents, dangers
-from raftd.workloads.agents import FENCE_MISSING, UNFENCED, Report
+from raftd.api.diagnosis.service_facts import SHOW_FENCES, Problem, ServiceFacts, describe
+from raftd.findings import Finding, finding
+from raftd.workloads import agents
+from raftd.workloads.agents import FENCE_MISSING, UNFENCED
 from raftd.workloads.condition import Service
-
-
-class _Problem(NamedTuple):
-    node: str
-    text: str
 
 
 def findings(facts: ServiceFacts) -> Iterator[Finding]:
@@ -25,7 +19,6 @@ def findings(facts: ServiceFacts) -> Iterator[Finding]:
     yield from _unreachable_addresses(facts)
     yield from _unfenced(facts)
     yield from _unprotected_workloads(facts)
-    yield from _unprotected_slices(facts)
     yield from _differing_standbys(facts)
     yield from _configuration(facts)
 
@@ -106,37 +99,13 @@ def _unfenced(facts: ServiceFacts) -> Iterator[Finding]:
 
 def _unprotected_workloads(facts: ServiceFacts) -> Iterator[Finding]:
     """Report the hosts on which a container could outlive the lock."""
-    problems = []
-    for node, report in _reports(facts):
-        problems += [_Problem(node, text) for text in report.unprotected]
-    if problems:
+    if problems := facts.reported("service-unprotected", [facts.holder, *facts.standbys]):
         cause = (
-            f"the service could run on two hosts; {by_host(problems)}."
+            f"the service could run on two hosts; {describe(problems)}."
             " See ha/containers.md in raftd's manual"
         )
         command = f"systemctl cat {facts.quoted_unit}"
-        yield finding("service-unprotected", facts.unit, cause, command, problems[0].node)
-
-
-def _unprotected_slices(facts: ServiceFacts) -> Iterator[Finding]:
-    """Report the agents that are too old to kill a slice of the set."""
-    units: set[str] = set()
-    outdated = []
-    for node, report in _reports(facts):
-        units.update(report.units)
-        if report.phase and not report.kills_slices:
-            outdated.append(node)
-    # A standby without a report may have just joined. A holder without one runs a 0.2 agent.
-    if facts.service.says_it_runs and not facts.holder_report.phase:
-        outdated.append(facts.holder.node)
-    if outdated and any(unit.endswith(".slice") for unit in units):
-        cause = (
-            f"the service could run on two hosts, because the agent on {', '.join(outdated)}"
-            " is older than 0.4 and does not kill the set's slice. Upgrade raftd there, then"
-            " reload the agent"
-        )
-        command = f"systemctl reload {facts.quoted_agent}"
-        yield finding("service-unprotected", facts.unit, cause, command, outdated[0])
+        yield facts.finding_of("service-unprotected", problems, cause, command)
 
 
 def _differing_standbys(facts: ServiceFacts) -> Iterator[Finding]:
@@ -144,43 +113,25 @@ def _differing_standbys(facts: ServiceFacts) -> Iterator[Finding]:
     for standby in facts.standbys:
         differences = agents.differences(facts.holder_report, facts.service.report(standby))
         if differences:
-            problems.append(_Problem(standby.node, " and ".join(differences)))
+            problems.append(Problem(standby.node, " and ".join(differences)))
     if problems:
-        listed = "; ".join(f"on {node}: {text}" for node, text in problems)
+        listed = "; ".join(f"on {problem.node}: {problem.text}" for problem in problems)
         cause = f"the set differs from the one on {facts.holder.node}; {listed}"
-        yield finding("standby-differs", facts.unit, cause, _show_set(facts), problems[0].node)
+        yield facts.finding_of("standby-differs", problems, cause, _show_set(facts))
 
 
 def _configuration(facts: ServiceFacts) -> Iterator[Finding]:
-    dangerous = []
-    harmless = []
-    for node, report in _reports(facts):
-        for text in (report.settings, *report.warnings):
-            if dangers.is_dangerous(text):
-                dangerous.append(_Problem(node, text))
-            elif text:
-                harmless.append(_Problem(node, text))
+    problems = facts.reported("service-setup", [facts.holder, *facts.standbys])
     obstacles = facts.holder_report.obstacles
     if obstacles and facts.service.says_it_runs:
         text = f"a restart would fail: {', '.join(obstacles)}"
-        dangerous.append(_Problem(facts.holder.node, text))
+        problems.append(Problem(facts.holder.node, text, never_muted=True))
     if facts.holder_report.outside_mounts:
         text = agents.outside_mount_advice(facts.holder_report)
-        dangerous.append(_Problem(facts.holder.node, text))
-    problems = dangerous + harmless
+        problems.append(Problem(facts.holder.node, text, never_muted=True))
     if problems:
-        cause = by_host(problems)
-        command = _show_set(facts)
-        host = problems[0].node
-        yield finding(
-            "service-setup", facts.unit, cause, command, host, never_muted=bool(dangerous)
-        )
-
-
-def _reports(facts: ServiceFacts) -> Iterator[tuple[str, Report]]:
-    """Yield the node and the report of the holder, and of each standby that responds."""
-    for candidate in (facts.holder, *facts.standbys):
-        yield candidate.node, facts.service.report(candidate)
+        problems.sort(key=lambda problem: not problem.never_muted)  # The dangers come first.
+        yield facts.finding_of("service-setup", problems, describe(problems), _show_set(facts))
 
 
 def _show_set(facts: ServiceFacts) -> str:

@@ -7,7 +7,7 @@ from shlex import quote
 
 from msgspec.structs import replace
 
-from raftd.api.diagnosis.service_facts import SHOW_FENCES, ServiceFacts, joined_members
+from raftd.api.diagnosis.service_facts import SHOW_FENCES, ServiceFacts, describe, joined_members
 from raftd.findings import CRITICAL, Finding, by_host, finding
 from raftd.quantities import duration
 from raftd.workloads import agents
@@ -137,16 +137,10 @@ def _flapping(facts: ServiceFacts) -> Iterator[Finding]:
 
 
 def _failed_notifications(facts: ServiceFacts) -> Iterator[Finding]:
-    nodes = []
-    failures = []
-    for candidate in facts.service.candidates:
-        if failure := facts.service.report(candidate).notify_failure:
-            nodes.append(candidate.node)
-            failures.append(f"on {candidate.node}: {failure}")
-    if failures:
+    if problems := facts.reported("notify-failed", facts.service.candidates):
         advice = f"Fix the command, then run `systemctl reload {facts.quoted_agent}`"
-        cause = f"{'; '.join(failures)}. {advice}"
-        yield finding("notify-failed", facts.unit, cause, _show_agent_journal(facts), nodes[0])
+        cause = f"{describe(problems)}. {advice}"
+        yield facts.finding_of("notify-failed", problems, cause, _show_agent_journal(facts))
 
 
 def _failed_side_jobs(facts: ServiceFacts) -> Iterator[Finding]:

@@ -27,7 +27,7 @@ STANDBY_S = 20.0
 CONFIRM_S = 4.0
 """The time between two rounds while there are too few recent rounds, or while they disagree."""
 ROUNDS = 3
-"""A fact appears or disappears after this many consecutive rounds."""
+"""An observation appears or disappears after this many consecutive rounds."""
 
 
 class Role(Enum):
@@ -44,7 +44,7 @@ class Role(Enum):
 
 
 class Kind(Enum):
-    """What the value of a `Fact` is."""
+    """What the value of a `Observation` is."""
 
     LOCAL_DATA = auto()
     """A directory of the holder with data that would not move with the set."""
@@ -60,12 +60,12 @@ class Kind(Enum):
     published, but makes the next round read the holder's controls."""
 
 
-class Fact(NamedTuple):
+class Observation(NamedTuple):
     kind: Kind
     value: str
 
 
-Facts = set[Fact]
+Observations = set[Observation]
 
 
 class Inspection:
@@ -80,13 +80,13 @@ class Inspection:
     def _reset(self, holder_lease: int = 0) -> None:
         self._holder_lease = holder_lease
         """The lease of the holder whose controls the recent rounds have used, or 0."""
-        self._task: Task[Facts] | None = None
+        self._task: Task[Observations] | None = None
         """The round that is in progress."""
         self._due = 0.0
-        self._recent: list[Facts] = []
+        self._recent: list[Observations] = []
         """The results of the last ROUNDS rounds, with the newest first."""
-        self._known: Facts = set()
-        """The facts that count as confirmed."""
+        self._known: Observations = set()
+        """The observations that count as confirmed."""
 
     def poll(self, phase: str, runner: Runner) -> None:
         """Collect the result of a finished round, and start the next round if it is due."""
@@ -112,7 +112,7 @@ class Inspection:
             self._start_round(runner)
 
     def add_to(self, report: Report) -> Report:
-        """Return the report with the known facts in its fields."""
+        """Return the report with the known observations in its fields."""
         unreachable = self._values(Kind.UNREACHABLE)
         return report._replace(
             local_data=report.local_data or self._values(Kind.LOCAL_DATA),
@@ -133,7 +133,9 @@ class Inspection:
         return self._values(Kind.LOCAL_DATA) if len(self._recent) == ROUNDS else ()
 
     def _values(self, kind: Kind) -> tuple[str, ...]:
-        return tuple(sorted(fact.value for fact in self._known if fact.kind is kind))
+        return tuple(
+            sorted(observation.value for observation in self._known if observation.kind is kind)
+        )
 
     def _start_round(self, runner: Runner) -> None:
         is_holder = self._role is Role.HOLDER
@@ -144,26 +146,26 @@ class Inspection:
         interval_s = HOLDER_S if is_holder else STANDBY_S
         self._due = self._host.now() + interval_s
 
-    def _record(self, facts: Facts) -> None:
-        """Add the result of a round, and update the known facts."""
+    def _record(self, observations: Observations) -> None:
+        """Add the result of a round, and update the known observations."""
         is_first_verdict = len(self._recent) == ROUNDS - 1
-        self._recent = [facts, *self._recent][:ROUNDS]
+        self._recent = [observations, *self._recent][:ROUNDS]
         seen_in_every_round = set.intersection(*self._recent)
         seen_in_any_round = set.union(*self._recent)
         has_enough_rounds = len(self._recent) == ROUNDS
         if has_enough_rounds:
             if is_first_verdict:
                 self._known = set()
-            # A single round can be wrong, so a fact appears or disappears only when all agree.
+            # A single round can be wrong, so only what all rounds agree on changes.
             seen_in_no_round = self._known - seen_in_any_round
             self._known = (self._known | seen_in_every_round) - seen_in_no_round
         elif self._role is Role.HOLDER:
-            # A move or a reload discards the known facts, and must not clear the finding for long.
-            self._known = facts
+            # A move or a reload discards what is known, and must not clear the finding for long.
+            self._known = observations
         if not has_enough_rounds or seen_in_every_round != seen_in_any_round:
             self._due = self._host.now() + CONFIRM_S
 
-    def _holder_work(self, runner: Runner) -> Callable[[], Facts]:
+    def _holder_work(self, runner: Runner) -> Callable[[], Observations]:
         """Return the thread's work for a round that finds local data, controls and ports."""
         host = self._host
         moving_mounts = runner.mounts.moving
@@ -175,21 +177,21 @@ class Inspection:
                 pids = host.processes(unit.group) + host.escaped(unit.name, unit.group)
                 pids_by_unit.append(pids)
 
-        def work() -> Facts:
-            facts: Facts = set()
+        def work() -> Observations:
+            observations: Observations = set()
             if any(pids_by_unit):
                 paths = host.local_data(pids_by_unit, moving_mounts)
-                facts.update(Fact(Kind.LOCAL_DATA, path) for path in paths)
+                observations.update(Observation(Kind.LOCAL_DATA, path) for path in paths)
             if addresses:
                 controls, ports = host.controls(addresses)
                 for ip, control in controls.items():
-                    facts.add(Fact(Kind.CONTROL, f"{ip} {control}"))
-                facts.update(Fact(Kind.PORT, str(port)) for port in ports)
-            return facts
+                    observations.add(Observation(Kind.CONTROL, f"{ip} {control}"))
+                observations.update(Observation(Kind.PORT, str(port)) for port in ports)
+            return observations
 
         return work
 
-    def _standby_work(self, runner: Runner) -> Callable[[], Facts] | None:
+    def _standby_work(self, runner: Runner) -> Callable[[], Observations] | None:
         """Return the thread's work for a round that probes the addresses, or None if there is
         nothing to do. Raises CallFailed."""
         addresses = _addresses_of(runner.units)
@@ -198,11 +200,11 @@ class Inspection:
         # While all addresses respond, no controls are needed, so the node is not queried.
         report = self._read_holder_report() if any(self._recent) else Report()
 
-        def work() -> Facts:
+        def work() -> Observations:
             ports = [int(port) for port in report.ports]
             failed_probes = self._host.probe(addresses, report.control_of, ports)
             return {
-                Fact(Kind.UNREACHABLE if is_certain else Kind.SILENT, ip)
+                Observation(Kind.UNREACHABLE if is_certain else Kind.SILENT, ip)
                 for ip, is_certain in failed_probes.items()
             }
 

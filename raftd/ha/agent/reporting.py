@@ -28,8 +28,9 @@ from raftd.ha.local.runner import Runner
 from raftd.ha.local.settings import Settings, path_of
 from raftd.ha.systemd.unit import Unit, ip_of
 from raftd.ha.systemd.unit_set import disks_in
-from raftd.workloads import agents, dangers, keys
+from raftd.workloads import agents, keys
 from raftd.workloads.agents import Report
+from raftd.workloads.fact_codes import AgentFact, Code
 from raftd.workloads.services import agent_of
 
 POLL_S = 2.0
@@ -51,7 +52,7 @@ _PHASES = {
 
 
 class _Review(NamedTuple):
-    warnings: tuple[str, ...] = ()
+    facts: tuple[AgentFact, ...] = ()
     unused_files: tuple[str, ...] = ()
 
 
@@ -93,27 +94,32 @@ class Reporting:
         known: Report,
     ) -> None:
         """Complete the `known` fields, and write the report if it has changed. `check` is None
-        unless a health check runs on this host."""
+        unless a health check runs on this host. Facts without a text are omitted."""
         place = self._tenure.place
         now = self._host.now()
         if place is None or state not in _PHASES or now < self._retry_at:
             return
         phase = _PHASES[state]
         is_running = state is State.RUNNING
-        file_warning = self._io_warning() or self._file_check.poll(now, self._compare_file)
-        set_warning = self._set_warning(runner) if is_running else ""
-        # The report has room for only one warning about the configuration. A harmless one may be
-        # muted, so it must not take the place of a dangerous one.
-        warnings = [text for text in (file_warning, known.settings, set_warning) if text]
-        warning = max(warnings, key=dangers.is_dangerous, default="")
         runner.external.poll(runner.root.since if is_running else "")
+        file_facts = self._file_facts()
+        review = self._poll_review(runner)
+        facts = [*known.facts, *file_facts, *review.facts, *self._set_facts(runner)]
+        if is_running:
+            facts += self._changes_since_start(runner)
+        facts += [
+            AgentFact(Code.UNCODED, known.settings),
+            AgentFact(Code.NOTIFY_FAILED, known.notify_failure),
+        ]
         check_settings = self._settings.check
         mounts = sorted(name for name in runner.units if name.endswith(".mount"))
         report = known._replace(
             phase=phase,
             units=tuple(runner.comparable),
             obstacles=(*blockers.in_files, *known.obstacles) if is_running else blockers.found,
-            settings=warning,
+            facts=tuple(fact for fact in facts if fact.text),
+            in_effect=self._in_effect,
+            unused_files=review.unused_files,
             conflicts=self._conflicts(runner),
             fence=self._fence(state, blockers),
             reset_ms=self._reset_ms,
@@ -121,16 +127,12 @@ class Reporting:
             boot=self._boot,
             version=__version__,
             check_digest=self._check_digest,
-            unprotected=runner.external.problems,
-            kills_slices=True,
             disks=tuple(disks_in(runner.members)),
             mounts=tuple(mounts),
-            checks_disks=True,
             foreign_disks=tuple(sorted(blockers.foreign_disks)),
         )
         self.inspection.poll(phase, runner)
         report = self.inspection.add_to(report)
-        report = self._with_review(report, runner)
         if check is not None:
             report = self._with_check(report, check)
             if check.failure:
@@ -178,25 +180,27 @@ class Reporting:
             age_ms = 0
         return report._replace(check=agents.CHECK_FAILS, check_failure=failure, last_pass_ms=age_ms)
 
-    def _with_review(self, report: Report, runner: Runner) -> Report:
-        """Return the report with the settings in effect, and the warnings about them."""
-        self._review_units(runner)
-        work = partial(self._review_files, list(runner.units.values()))
-        review = self._review.poll(self._host.now(), work)
-        possible_warnings = [self._check_warning, *review.warnings]
-        warnings = [warning for warning in possible_warnings if warning]
+    def _set_facts(self, runner: Runner) -> list[AgentFact]:
+        """Return the facts about the set's units, storage and containers."""
+        facts = [AgentFact(Code.CHECK_SKIPS_STANDBYS, self._check_warning)]
         for unit in runner.former:
             ip = ip_of(unit.name)
             if ip:
-                warnings.append(
+                text = (
                     f"{ip} has left the set, and disappears at the next failover: restore it with"
                     f" `raftctl units set {quote(self._queue.unit)} --address ADDRESS/PREFIX`, or,"
                     f" if no client uses it any more, run `systemctl stop {quote(unit.name)}`"
                 )
-        warnings += runner.storage.warnings
-        return report._replace(
-            in_effect=self._in_effect, warnings=tuple(warnings), unused_files=review.unused_files
-        )
+                facts.append(AgentFact(Code.ADDRESS_LEFT, text))
+        facts += [AgentFact(Code.SHARED_HELPER, text) for text in runner.storage.warnings]
+        facts += [AgentFact(Code.UNPROTECTED, text) for text in runner.external.problems]
+        return facts
+
+    def _poll_review(self, runner: Runner) -> _Review:
+        """Review the set's units, and return the latest result of the review of the files."""
+        self._review_units(runner)
+        work = partial(self._review_files, list(runner.units.values()))
+        return self._review.poll(self._host.now(), work)
 
     def _review_units(self, runner: Runner) -> None:
         """Update the results that depend on the set's units, if those have changed."""
@@ -214,20 +218,25 @@ class Reporting:
         name = self._queue.unit
         check = self._settings.check
         elected = {name, *self._files.registered()}
-        false_match = settings_review.false_match(check, elected, self._queue.node) if check else ""
         unused_files = settings_review.unused_files(elected)
         if unused_files:  # Their agents may be enabled but stopped, as during `units remove`.
             unused_files = settings_review.unused_files(elected | self._files.elected())
-        ignored_file = settings_review.ignored_file(name)
-        deleted_file = settings_review.deleted_file(units)
-        return _Review((ignored_file, false_match, deleted_file), unused_files)
+        facts = (
+            AgentFact(Code.FILE_IGNORED, settings_review.ignored_file(name)),
+            AgentFact(Code.CHECK_USES_PGREP, settings_review.full_pgrep(check) if check else ""),
+            AgentFact(Code.UNIT_FILE_DELETED, settings_review.deleted_file(units)),
+        )
+        return _Review(facts, unused_files)
 
-    def _io_warning(self) -> str:
+    def _file_facts(self) -> list[AgentFact]:
+        """Return the facts about the settings file, unless a file system does not respond."""
         threads = {"its settings": self._host.etc, "its programs": self._host.programs}
         for what, thread in threads.items():
             if thread.hangs(HUNG_S):
-                return f"the state of {what} is unknown, because a file system does not respond"
-        return ""
+                text = f"the state of {what} is unknown, because a file system does not respond"
+                return [AgentFact(Code.FILE_SYSTEM_HANGS, text)]
+        difference = self._file_check.poll(self._host.now(), self._compare_file)
+        return [AgentFact(Code.SETTINGS_NOT_IN_USE, difference)]
 
     def _compare_file(self) -> str:
         """Return why the settings file differs from the settings in use, or an empty string."""
@@ -258,16 +267,18 @@ class Reporting:
         is_serving = state in {State.STARTING, State.RUNNING, State.RESTARTING}
         return agents.UNFENCED if is_serving else agents.FENCE_ON
 
-    def _set_warning(self, runner: Runner) -> str:
-        """Return a warning if the set has changed since its start, or an empty string."""
+    def _changes_since_start(self, runner: Runner) -> list[AgentFact]:
+        """Return the facts about how the running set has changed since its start."""
         if names := runner.unstarted:
             command = f"systemctl start {join(names)}"
-            return f"{dangers.INCOMPLETE_SET}, and does not run whole until `{command}`"
+            text = f"its set has grown, and does not run whole until `{command}`"
+            return [AgentFact(Code.SET_INCOMPLETE, text)]
         margins = self._tenure.margins
         if margins == Margins(ADDRESS_TTL_S) and margins.ttl_s < self._tenure.choice.wanted.ttl_s:
-            return (
+            text = (
                 f"its set no longer has only addresses, but keeps their TTL of {ADDRESS_TTL_S:g} s"
                 " until it moves, which interrupts the service:"
                 f" `raftctl units move {quote(self._queue.unit)} NODE`"
             )
-        return ""
+            return [AgentFact(Code.SHORT_TTL, text)]
+        return []

@@ -7,11 +7,8 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 from binascii import crc_hqx
-from collections.abc import Collection, Iterator, Mapping
-from contextlib import suppress
-from itertools import groupby
+from collections.abc import Collection, Mapping
 from urllib.parse import urlsplit
 
 from raftd.ha.base.plain_files import names_in
@@ -19,20 +16,11 @@ from raftd.ha.base.text import clean
 from raftd.ha.local import settings
 from raftd.ha.local.settings import CheckSettings, Settings
 from raftd.ha.systemd.unit import Unit, ip_of
-from raftd.workloads import dangers
 
 _MAX_FILES = 20
-_PYTHON = "/usr/bin/python3"
-_SHELL_WORDS = {"!", "{", "if", "elif", "then", "else", "do", "while", "until", "exec", "command"}
-"""The shell's keywords and builtins that can precede a command."""
-_SEPARATORS = "();|&`"
-_REDIRECTION = r"\d?>+&?\s*[\w/]+"
-_SLOW_PATTERN = r"\)[*+{]|(?:[*+{?][^*+{?]*){4}"
-"""Finds a repeated group, or four repetitions, in a regular expression. Python could take very long
-to match such an expression, and would block all threads meanwhile."""
-_SHORT_OPTIONS = {"--full": "-f", "--exact": "-x", "--ignore-case": "-i", "--count": "-c"}
-_KNOWN_OPTIONS = "-acfilnouUx"
-"""The characters of the pgrep options with which the result can be predicted."""
+_ARGUMENTS = r"""(?:'[^']*'|"[^"]*"|\\.|[^'"\\;|&\n])*?"""
+"""Matches a part of one shell command, so it ends at the first separator that is not quoted."""
+_FULL_PGREP = re.compile(rf"\bpgrep\b{_ARGUMENTS}\s(?:-[acilnovwxA]*f|--full)", re.DOTALL)
 
 
 def in_effect(chosen: Settings, units: Collection[str]) -> tuple[str, ...]:
@@ -100,7 +88,7 @@ def unused_files(elected: Collection[str]) -> tuple[str, ...]:
 def ignored_file(unit: str) -> str:
     """Return a warning if a file is named after the unit but is not read, or an empty string."""
     path = settings.path_of(unit)
-    if os.path.exists(path):  # noqa: PTH110 - pathlib would cost each agent 0.6 MB
+    if os.path.exists(path):  # noqa: PTH110 - pathlib would raise an I/O error
         # app.toml takes precedence over app.service.toml, unless both are the same file.
         full_path = f"{settings.DIRECTORY}/{unit}.toml"
         if os.path.realpath(path) == os.path.realpath(full_path):
@@ -124,7 +112,7 @@ def deleted_file(units: Collection[Unit]) -> str:
         for path in (unit.path, *drop_ins):
             if path.startswith("/etc/") and not os.path.lexists(path):
                 return (
-                    f"{clean(path)} was deleted, which {dangers.DELETED_UNIT_FILE}: restore"
+                    f"{clean(path)} was deleted, which changes the set at the next boot: restore"
                     " the file, or confirm the change with `systemctl daemon-reload`"
                 )
     return ""
@@ -154,83 +142,17 @@ def skipped_standbys(check: CheckSettings, root: str, units: Mapping[str, Unit])
     )
 
 
-def false_match(check: CheckSettings, elected: Collection[str], node: str) -> str:
-    """Return a warning if `pgrep -f` in the check would find a process that raftd itself has
-    started, so that the check would always pass. Otherwise, return an empty string.
-
-    `elected` are the elected units of this host, and `node` is the name of its node."""
-    if check.kind != "command" or "pgrep" not in check.target:
+def full_pgrep(check: CheckSettings) -> str:
+    """Return a warning if the check runs `pgrep -f`, or an empty string."""
+    if check.kind != "command" or not has_full_pgrep(check.target):
         return ""
-    # This maps the command line of each of raftd's processes to a description.
-    own = {f"{_PYTHON} /usr/sbin/raftd run --config /etc/raftd/{node}.toml": "raftd's node"}
-    for unit in sorted(elected):
-        name = unit.removesuffix(".service")
-        own[f"{_PYTHON} /usr/bin/raftctl elect {name}"] = f"the agent of {unit}"
-    # A script or a pattern that cannot be parsed causes no warning.
-    with suppress(ValueError, OverflowError, RecursionError, re.error):
-        for pattern, wrapper in _searches(check.target, ""):
-            processes = dict(own)
-            if wrapper:
-                processes[wrapper] = "the command that starts it"
-            for command_line, process in processes.items():
-                if pattern.search(command_line[:200]):
-                    return (
-                        f"the `pgrep -f` in its check also finds {process}, so the check cannot"
-                        " detect a failure. Use `pgrep -x NAME` or `systemctl is-active UNIT`"
-                    )
-    return ""
+    return (
+        "its check uses `pgrep -f`, which searches the command lines of all processes, including"
+        " raftd's agents. If another process matches, the check passes although the service has"
+        " failed. Use `pgrep -x NAME` or `systemctl is-active UNIT`"
+    )
 
 
-def _searches(script: str, wrapper: str) -> Iterator[tuple[re.Pattern[str], str]]:
-    """Yield the pattern of each `pgrep -f` in a shell script, with the command line of the program
-    that runs this pgrep, such as `timeout 1 pgrep -f app`.
-
-    `wrapper` is the command line of the program that runs the whole script, or an empty string. It
-    is yielded for each pgrep that the script runs directly."""
-    for words in _commands_in(script):
-        for index, word in enumerate(words):
-            # The first word runs a later word, unless the first word is an assignment such as
-            # LANG=C, or the shell itself runs the later word as $(...).
-            is_run_by_first_word = index > 0 and "=" not in words[0] and "$(" not in word
-            parent = " ".join(words) if is_run_by_first_word else wrapper
-            if word.rpartition("/")[2] == "pgrep":
-                pattern = _full_pattern(words[index + 1 :])
-                if pattern is not None:
-                    yield pattern, parent
-            elif "pgrep " in word:  # The word is a quoted script, as after `sh -c`.
-                yield from _searches(word, parent)
-
-
-def _commands_in(script: str) -> Iterator[list[str]]:
-    """Split a shell script at its separators, and yield the words of each piece without keywords
-    and output redirections. Raises ValueError at an unclosed quotation mark."""
-    script = re.sub(_REDIRECTION, " ", script).replace("\n", ";")
-    lexer = shlex.shlex(script, posix=True, punctuation_chars=_SEPARATORS)
-    lexer.whitespace_split = True
-    for is_separator, words in groupby(lexer, lambda word: not word.strip(_SEPARATORS)):
-        if not is_separator:
-            yield [word for word in words if word not in _SHELL_WORDS]
-
-
-def _full_pattern(arguments: list[str]) -> re.Pattern[str] | None:
-    """Return the pattern that pgrep with these arguments searches for in the full command lines of
-    root's processes. Return None if it does not use -f, or if its result cannot be predicted."""
-    options: set[str] = set()
-    patterns = []
-    for argument in arguments:
-        if argument.startswith("-"):
-            letters = _SHORT_OPTIONS.get(argument, argument)
-            options.update(letters)
-        elif argument not in {"root", "0"}:
-            # `-u root` includes raftd's processes. Any other user counts as a second pattern.
-            patterns.append(argument)
-    if "f" not in options or not options.issubset(_KNOWN_OPTIONS) or len(patterns) != 1:
-        return None
-
-    pattern = patterns[0]
-    has_posix_class = "[[" in pattern  # Python does not support classes such as [[:digit:]].
-    if has_posix_class or re.search(_SLOW_PATTERN, pattern):
-        return None
-    if "x" in options:
-        pattern = f"^(?:{pattern})$"
-    return re.compile(pattern, re.IGNORECASE if "i" in options else 0)
+def has_full_pgrep(script: str) -> bool:
+    """Return whether a shell script runs pgrep with the option to match full command lines."""
+    return _FULL_PGREP.search(script) is not None

@@ -11,6 +11,7 @@ from raftd.ha.agent.start_blockers import StartBlockers
 from raftd.ha.local import settings
 from raftd.ha.local.settings import Settings
 from raftd.workloads import agents
+from raftd.workloads.fact_codes import Code
 from raftd.workloads.keys import HOLDERS
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, make_world
@@ -54,7 +55,8 @@ def test_a_standby_that_cannot_start_reports_why_until_it_is_repaired(three):
     assert (world["node1"].starts, world.running()) == (1, ["node1"])
     assert report(world, "node2").obstacles == ("/usr/bin/app is missing",)
     assert world.states()["node3"] == f"{Status.CANNOT_START}app.service is masked"
-    assert "has changed, and is not in use" in report(world, "node3").settings
+    (text,) = report(world, "node3").texts(Code.SETTINGS_NOT_IN_USE)
+    assert "has changed, and is not in use" in text
     world["node2"].has_program = True
     world.run(5)
     assert (world.running(), report(world, "node2").obstacles) == (["node2"], ())
@@ -84,7 +86,8 @@ def test_a_holder_reports_unstarted_units_and_blockers_of_the_next_start(three, 
         )
         assert bool(said.obstacles) == (holder.load == "masked" or not holder.has_program)
         is_unstarted = holder.needs_address and not holder.has_address
-        assert (f"`systemctl start {ADDRESS}`" in said.settings) == is_unstarted
+        warning = f"its set has grown, and does not run whole until `systemctl start {ADDRESS}`"
+        assert said.texts(Code.SET_INCOMPLETE) == ([warning] if is_unstarted else [])
 
 
 def test_a_harmless_warning_does_not_displace_a_dangerous_one(three):

@@ -74,18 +74,37 @@ def test_a_unit_that_keeps_the_check_of_an_address_off_standbys_causes_a_warning
     assert bool(settings_review.skipped_standbys(check, names[0], units)) == warns
 
 
-def test_a_pgrep_check_that_would_match_raftd_or_its_own_parent_causes_a_warning():
-    def warns(command):
-        return settings_review.false_match(CheckSettings("command", command), ["nginx.service"], "")
+@pytest.mark.parametrize(
+    "command",
+    [
+        "pgrep -f nginx",
+        "/usr/bin/pgrep --full '[n]ginx' >/dev/null 2>&1",
+        "pgrep -af nginx",
+        "pgrep -fx nginx",
+        "pgrep 'nginx|haproxy' -f",
+        "true&&pgrep -u $(id -u www) -f python3",
+        'test "$(pgrep -fc nginx)" -gt 0',
+        "bash -c 'pgrep -f haproxy; exit'",
+        "pgrep -x nginx && pgrep \\\n  -f worker",
+        "pgrep -f '",
+    ],
+)
+def test_any_pgrep_of_full_command_lines_causes_a_warning(command):
+    assert "Use `pgrep -x NAME`" in settings_review.full_pgrep(CheckSettings("command", command))
 
-    wrong = [
-        *("pgrep -f nginx", "/usr/bin/pgrep --full '[n]ginx' >/dev/null 2>&1", "pgrep -fi NGINX"),
-        *("true&&pgrep -u root -f python3", 'test "$(pgrep -fc nginx)" -gt 0'),
-        *("timeout 1 pgrep -f haproxy", "bash -c 'pgrep -f haproxy; exit'", "pgrep nginx -f"),
-    ]
-    right = [
-        *("pgrep nginx", "pgrep -f /usr/sbin/nginx", "pgrep -fx nginx", "pgrep -u www -f nginx"),
-        *("if pgrep -f 'nginx: master'; then :; fi", "pgrep -f '('", "pgrep -f '(.*)*!'"),
-        *("pgrep -f '", "LANG=C pgrep -f haproxy", '[ -n "$(pgrep -f haproxy)" ]'),
-    ]
-    assert list(filter(warns, wrong + right)) == wrong
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "pgrep nginx",
+        "pgrep -x php-fpm",
+        "pgrep -F /run/nginx.pid",
+        "pgrep -uftp vsftpd",
+        "pgrep -x 'a -f'",
+        "pgrep -x nginx && curl -f localhost",
+        "pgrep -x nginx\ntest -f /run/ready",
+        "test -f /run/ready; pgrep '",
+    ],
+)
+def test_other_uses_of_pgrep_cause_no_warning(command):
+    assert not settings_review.full_pgrep(CheckSettings("command", command))
