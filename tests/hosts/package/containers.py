@@ -27,12 +27,10 @@ def tree_with_engines(system):
     return debian.system(suite, "busybox-static", *docker, "docker-compose", "podman", "procps")
 
 
-def follow_recipe(hosts, heading, *, has_units_add=True):
+def follow_recipe(hosts, heading):
     """Follow the section with this heading, and wait until the container runs on node1."""
     for host in hosts.values():
         host.sh(f"ENGINE={'podman' if 'Podman' in heading else 'docker'}\n{PREPARE}")
     section = section_of(DOCS / "ha/containers.md", f"{heading}\n")
-    if not has_units_add:
-        section = section.replace("raftctl units add ", "systemctl enable --now raftd-elect@")
     follow(section, hosts, "IMAGE=localhost/work")
     hosts["node1"].until(WORKS)

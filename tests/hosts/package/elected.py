@@ -42,7 +42,7 @@ def enable(hosts: Hosts) -> None:
     for host in hosts.values():
         install(host)
         host.run("systemctl", "enable", "--now", ELECT)
-        status = "^(running|runs) here since|^node1 (has|runs)"  # earlier releases say "runs"
+        status = "^running here since|^node1 (has|runs)"
         host.until(f"systemctl show {ELECT} -P StatusText | grep -E '{status}'")
 
 

@@ -88,7 +88,7 @@ def _exercise(host):
     host.until(f"test -d /run/systemd/generator/{ADDRESS}.d")
     host.sh("systemctl start raftd@node1")
     host.until("raftctl units | grep ' runs '")
-    # Replica daemons of earlier releases need the control group exactly as systemd reports it.
+    # The replica daemon needs the control group exactly as systemd reports it.
     host.sh("systemctl daemon-reload")
     host.until("grep /_devices.service /etc/raftd/elected/devices.service.set")
     host.sh("raftctl units hold devices; raftctl units resume devices")

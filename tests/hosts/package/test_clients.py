@@ -48,7 +48,8 @@ def test_the_ca_bundle_file_appears_with_an_upgrade_and_stays_until_a_purge(mach
     host.write("/etc/raftd/node1.toml", CONFIGURATION)
     host.sh("systemctl start raftd@node1")
     bundle = host.until("raftctl clients ca")
-    host.sh("dpkg -i /shared/raftd.deb && systemctl restart raftd@node1")
+    host.sh("systemctl stop raftd@node1 && dpkg -i /shared/raftd.deb")
+    host.sh("systemctl start raftd@node1")
     assert host.until(read) == bundle
     assert host.sh("stat -c %a /var/lib/raftd/node1 /run/raftd/node1").split() == ["700", "750"]
     assert host.sh("runuser -u nobody -g raftd -- raftctl clients ca 2>&1") == bundle

@@ -10,8 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.compatibility.upgrade.history import V0_3_0
-from tests.hosts.package import debian, earlier
+from tests.hosts.package import debian
 from tests.hosts.package.containers import PREPARE, WORKS, follow_recipe, tree_with_engines
 from tests.hosts.package.elected import moves_from
 from tests.hosts.package.hosts import Hosts
@@ -23,12 +22,9 @@ UNPROTECTED = "raftctl -o json status | grep -A4 service-unprotected"
 
 
 @pytest.fixture
-def hosts(request, system, shared, tmp_path):
-    """The parameter is the commit of an earlier release, if the hosts should begin with that."""
-    release = getattr(request, "param", None)
-    package = earlier.package_of(release) if release else shared / "raftd.deb"
+def hosts(system, shared, tmp_path):
     with (
-        debian.installed(tree_with_engines(system), package) as tree,
+        debian.installed(tree_with_engines(system), shared / "raftd.deb") as tree,
         Hosts.boot(tree, shared, tmp_path) as hosts,
     ):
         hosts.form_cluster("--trust-network")
@@ -150,23 +146,3 @@ def test_an_unprotected_client_is_reported_and_its_stop_commands_are_spared(host
     assert host.show("web", "SubState") == "stop"
     host.sh(f"{WORKS}; touch /run/go")
     host.until(f"! {WORKS}")
-
-
-@pytest.mark.parametrize("hosts", [V0_3_0], indirect=True)
-def test_an_agent_of_0_3_is_reported_until_it_is_replaced(hosts):
-    follow_recipe(hosts, "Docker", has_units_add=False)
-    container = hosts["node1"].sh(WORKS)
-    for node, host in hosts.items():
-        host.sh(f"dpkg -i /shared/raftd.deb; systemctl restart raftd@{node}")
-        host.until("raftctl status | grep 'any one node'")
-    with observed(hosts) as turns:
-        for node, host in hosts.items():
-            host.until(f"{UNPROTECTED} | grep 'the agent on {node}.* is older than 0.4'")
-            host.sh("systemctl kill --signal=KILL raftd-elect@web")
-        hosts["node1"].until("raftctl status --check")
-        assert hosts["node1"].sh(WORKS) == container
-        following = partition(hosts, "node1", "web")
-    assert turns == ["node1", following]
-    hosts["node1"].sh(
-        "! docker run --network=host --cgroup-parent=machine-web.slice localhost/work"
-    )

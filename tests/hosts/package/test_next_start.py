@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.compatibility.upgrade.history import V0_5_0
+from tests.compatibility.upgrade.history import PREVIOUS
 from tests.hosts.package.elected import ELECT, RUNS, drop_in, enable, install
 from tests.hosts.package.hosts import tokens_in
 from tests.hosts.package.pages import DOCS, section_of
@@ -46,15 +46,16 @@ def test_a_node_that_would_not_come_back_is_not_stopped(three_hosts):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("old_hosts", [V0_5_0], indirect=True)
-def test_a_node_of_0_5_that_would_not_come_back_is_not_stopped(old_hosts):
+@pytest.mark.parametrize("old_hosts", [PREVIOUS], indirect=True)
+def test_a_node_of_the_previous_release_that_would_not_come_back_is_not_stopped(old_hosts):
     host = old_hosts["node2"]
     host.sh("dpkg -i /shared/raftd.deb; chmod 600 /etc/raftd/node2.toml")
-    refuses(host, "restart", "node2.toml: cannot be read")
+    refuses(host, "restart", "node2.toml")
     host.sh("chmod 644 /etc/raftd/node2.toml; systemctl disable raftd@node2")
-    refuses(host, "reboot", "not enabled")
-    host.run("raftctl", "restart")
     reported(old_hosts, "unit-not-enabled", "node2")
+    host.until("! raftctl doctor | grep next-start-fails")
+    refuses(host, "reboot", "systemctl enable raftd@node2")
+    host.run("raftctl", "restart")
 
 
 @pytest.mark.long

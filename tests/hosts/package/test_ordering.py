@@ -48,6 +48,7 @@ def test_neither_a_new_nor_an_upgraded_setup_has_a_cycle(system, shared, tmp_pat
             host.sh(f"systemctl daemon-reload; raftctl units add {unit} --disk {disk} || true")
             assert bool(ordering_cycles(host, unit)) == bool(release), unit
         if release:
+            host.sh("systemctl stop 'raftd-elect@*.service'; systemctl stop raftd@node1")
             assert "dependency of rpc-svcgssd.service" in host.sh("dpkg -i /shared/raftd.deb")
         assert not ordering_cycles(host, *SERVICES.values())
         for unit in ("nfs-server", "nfs-mountd", "nfsdcld"):

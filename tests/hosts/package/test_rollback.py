@@ -14,6 +14,7 @@ from tests.hosts.package.suites import ONLY_THE_FIRST_IS_SHORT
 from tests.hosts.package.units_command import UNITS, units
 
 HOUR_MS = 3_600_000
+ADDRESS = "raftd-address@192.0.2.10-24"
 BACKUP = "[Service]\nType=oneshot\nExecStart=sh -c 'echo ran >>/var/lib/backups'\n"
 
 
@@ -38,22 +39,23 @@ def count_backups(hosts):
 
 
 @pytest.mark.parametrize("system", ONLY_THE_FIRST_IS_SHORT, indirect=True)
-def test_a_rollback_keeps_a_service_with_a_preflight_and_a_job_with_overdue(three_hosts, shared):
+def test_a_rollback_keeps_a_service_its_address_its_preflight_and_a_job(three_hosts, shared):
     hosts, first = three_hosts, three_hosts["node1"]
     shutil.copy(earlier.package_of(PREVIOUS), shared / "previous.deb")
     for host in hosts.values():
         host.write(f"{UNITS}/backup.service", BACKUP)
         install(host)
-        units(host, "add app --preflight true")
+        units(host, "add app --address 192.0.2.10/24 --preflight true")
         host.sh("raftctl once --install backup.service --every 20h --overdue 3d2h")
     first.sh("raftctl jobs backup --rerun; systemctl start backup")
-    invocation = first.show("app", "InvocationID")
+    first.until(f"systemctl is-active app && systemctl is-active {ADDRESS}")
+    runs = [first.show(unit, "InvocationID") for unit in ("app", ADDRESS)]
 
     for host in hosts.values():
         roll_back(host)
         assert count_backups(hosts) == 2, "the extra run and the first regular run"
     first.until("raftctl status --check")
-    assert first.show("app", "InvocationID") == invocation
+    assert [first.show(unit, "InvocationID") for unit in ("app", ADDRESS)] == runs
     job = json.loads(first.sh("raftctl -o json jobs"))
     assert (job["result"], job["overdue_ms"]) == ("success", 74 * HOUR_MS)
 
@@ -62,5 +64,6 @@ def test_a_rollback_keeps_a_service_with_a_preflight_and_a_job_with_overdue(thre
         host.sh("systemctl restart raftd-elect@app")
         host.until("raftctl units show app | grep node1: | grep node2: | grep node3:")
     first.until("""raftctl kv range raftd/agents/ | grep '"preflight": "passes"'""")
-    assert moves_from("node1", first)
+    hosts[moves_from("node1", first)].until(f"systemctl is-active {ADDRESS}")
+    assert first.show(ADDRESS, "ActiveState") == "inactive"
     first.until("raftctl status --check")

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from tests.compatibility.upgrade.history import V0_6_0
+from tests.compatibility.upgrade.history import V0_5_0
 from tests.hosts.package import earlier
 from tests.hosts.package.sets import SLEEPS, active, install
 
@@ -90,38 +90,22 @@ def test_a_shared_helper_is_reported_until_the_second_set_is_gone(host):
 
 
 @pytest.mark.long
-def test_an_upgrade_guards_helpers_under_an_old_agent_and_can_be_rolled_back(machine, shared):
+def test_an_offline_upgrade_guards_the_helpers_before_the_agent_starts(machine, shared):
     host = machine
-    shutil.copy(earlier.package_of(V0_6_0), shared / "unguarded.deb")
+    shutil.copy(earlier.package_of(V0_5_0), shared / "unguarded.deb")
     host.sh("dpkg -i /shared/unguarded.deb")
     install(host, units_of("db"))
     become_standby(host)
+    host.until(is_guarded("srv-db.mount"))
     host.sh(f"systemctl restart db; systemctl stop {FSCK}")
     assert take_log(host) == ["start", "stop"]
 
-    agent = host.show("raftd-elect@db", "InvocationID")
-    host.sh("dpkg -i /shared/raftd.deb; systemctl restart db")
-    # New units make the old agent rewrite both of its files.
-    part = f"[Unit]\nPartOf=db.service\n{SLEEPS}"
-    install(host, {"part.service": part, "dump.service": units_of("db")["db.service"]})
-    host.until(f"{is_guarded('part')} && {is_guarded('dump')}")
-    host.sh("systemctl restart db; ! systemctl start dump")
+    for unit in ("raftd-elect@db", "rival", "raftd@node1"):
+        host.run("systemctl", "stop", unit)
+    host.sh("dpkg -i /shared/raftd.deb")
+    host.sh(f"systemctl restart db; systemctl start {FSCK}")
     assert take_log(host) == []
-    become_holder(host)
+
+    host.sh("systemctl start raftd@node1 raftd-elect@db")
+    host.until("systemctl is-active db")
     assert take_log(host) == ["start"]
-    assert host.show("raftd-elect@db", "InvocationID") == agent
-
-    service = host.show("db", "InvocationID")
-    for package in ("raftd", "unguarded", "raftd"):
-        host.sh(f"dpkg -i /shared/{package}.deb; systemctl reload raftd-elect@db")
-        version = host.sh("dpkg-query -W -f '${Version}' raftd").partition("+")[0]
-        host.until(f"raftctl kv range raftd/agents/ | grep running | grep -F '{version}'")
-        assert ("zz-raftd" in host.show(FSCK, "DropInPaths")) == (package == "raftd")
-        assert host.show("db", "InvocationID") == service
-    assert take_log(host) == []
-
-    # The old agent leaves the new file behind, which must not block a unit that is not elected.
-    host.sh("dpkg -i /shared/unguarded.deb; systemctl restart raftd-elect@db")
-    host.sh("raftctl units remove db; dpkg -i /shared/raftd.deb")
-    host.sh(f"systemctl stop {FSCK}; systemctl start db")
-    assert active(host, "db", FSCK) == ["db", FSCK]
