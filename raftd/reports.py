@@ -104,7 +104,7 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
 class Sample(TypedDict):
     name: str
     labels: dict[str, str]
-    value: int | float
+    value: float
 
 
 class Metric(TypedDict):
@@ -232,3 +232,21 @@ class LogInfo(msgspec.Struct, frozen=True):
     used_bytes: int
     size_bytes: int
     segments: tuple[SegmentInfo, ...]
+
+
+class DamageReport(msgspec.Struct, frozen=True):
+    file: str
+    reason: str
+    offset: int | None
+
+
+class VerificationReport(msgspec.Struct, frozen=True):
+    """The result of a verification on request. io.raftd.Node.varlink describes the fields."""
+
+    segments: int
+    snapshot_index: int
+    size_bytes: int
+    damage: tuple[DamageReport, ...]
+    repaired: bool
+    why_not_repaired: str | None
+    kept_in: str | None = None

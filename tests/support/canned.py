@@ -5,6 +5,9 @@ from __future__ import annotations
 from binascii import b2a_base64
 from typing import Any
 
+import msgspec
+
+from raftd.reports import ClusterStatus
 from raftd.workloads.finding_codes import CODES, Blocks
 
 LEADER_SINCE_MS = 1_763_900_000_000
@@ -137,6 +140,10 @@ def no_quorum() -> dict[str, Any]:
     }
 
 
+def decoded(status: dict[str, Any]) -> ClusterStatus:
+    return msgspec.convert(status, ClusterStatus)
+
+
 def entry(index: int, **fields: Any) -> Any:
     return {
         "index": index,
@@ -210,6 +217,11 @@ def log_info(**fields: Any) -> dict[str, Any]:
 def item(key: bytes, value: bytes, revision: int = 42) -> dict[str, Any]:
     numbers = {"created": 7, "modified": revision, "version": 2}
     return {"key": base64(key), "value": base64(value), **numbers}
+
+
+def lease(lease_id: int, **fields: Any) -> dict[str, Any]:
+    origin = {"granted": 7, "age_ms": 1000, "node": "node1", "uid": 0}
+    return {"id": lease_id, "ttl_ms": 15_000, **origin} | fields
 
 
 def verification(**changes: Any) -> dict[str, Any]:

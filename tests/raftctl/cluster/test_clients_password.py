@@ -4,7 +4,15 @@ import json
 
 import pytest
 
-CLIENT = {"name": "app", "fingerprints": [], "all": True, "read": [], "write": [], "password": True}
+CLIENT = {
+    "name": "app",
+    "fingerprints": [],
+    "all": True,
+    "read": [],
+    "write": [],
+    "password": True,
+    "common_name": False,
+}
 
 
 @pytest.mark.parametrize(
@@ -21,7 +29,12 @@ CLIENT = {"name": "app", "fingerprints": [], "all": True, "read": [], "write": [
 def test_a_password_keeps_whitespace_at_either_end_with_a_warning(
     daemon, raftctl, line, password, warns
 ):
-    daemon.answers["AddClient"] = {"client": CLIENT, "existed": False, "warnings": []}
+    daemon.answers["AddClient"] = {
+        "client": CLIENT,
+        "existed": False,
+        "changed": True,
+        "warnings": [],
+    }
     words = "clients", "add", "app", "--all", "--password", "-o", "json"
     result = raftctl(*words, stdin=line.encode())
     assert result.code == 0

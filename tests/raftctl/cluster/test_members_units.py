@@ -79,7 +79,7 @@ def dead_holder(fake_node, cluster):
         each | {"reachable": each["name"] != "node3"} for each in canned.healthy()["members"]
     ]
     fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"members": members}}
-    fake_node.answers["List"] = {"leases": [{"id": 3, "ttl_ms": 60_000}]}
+    fake_node.answers["List"] = {"leases": [canned.lease(3, ttl_ms=60_000)]}
     queries = itertools.count()
 
     def locks(asked):

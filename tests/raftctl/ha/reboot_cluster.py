@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-from binascii import a2b_base64
 from collections.abc import Callable
 from typing import Any
 
@@ -14,8 +13,10 @@ from raftctl.commands.ha import reboot
 from raftd.ha.base.failure import Failure
 from raftd.ha.reboot.this_host import RebootHost
 from raftd.ha.systemd.unit import Unit
+from raftd.workloads.keys import REBOOT
 from tests.support import canned
 from tests.support.fake_daemon import InProcessDaemon
+from tests.support.key_store import KeyStore
 
 NOON = 1_763_899_200.0
 NEEDED = ("reboot", "--when-needed")
@@ -25,9 +26,9 @@ JOB = {"ExecCondition": "raftctl once b --every 1h", "Id": "b.service", "Invocat
 
 
 class Cluster(RebootHost):
-    """The host of node1, with a clock that moves only when it sleeps, and the key raftd/reboot.
+    """The host of node1, with a clock that moves only when it sleeps, and its cluster.
 
-    `done` has what happened to the host and to the key, in order. `later` is called when the host
+    `done` has what happened to the host and to the turn, in order. `later` is called when the host
     sleeps.
     """
 
@@ -45,17 +46,13 @@ class Cluster(RebootHost):
         self.check: str | None = None
         self.reboots = True
         self.stopping = False
-        self.turn: dict[str, Any] | None = None
-        self.revision = 7
-        self.turn_ms = 0
-        self.turn_lease: int | None = None
         self.status = canned.healthy()
         self.done: list[str] = []
         self.later: Callable[[], None] = lambda: None
-        self._interfere: Callable[[], object] | None = None
+        self.store = KeyStore(fake_node)
+        self.store.now_ms = lambda: int(self.now * 1000)
         fake_node.answers.update(
             GetStatus=lambda _: {"status": self.status},
-            History=lambda _: {"events": self._events(), "more": False, "trimmed": 0},
             Txn=self._txn,
             Drain=lambda _: self._note("drain"),
             Undrain=lambda _: self._note("undrain"),
@@ -65,35 +62,27 @@ class Cluster(RebootHost):
         self.done.append(what)
         return {"name": "node1"}
 
-    def has_turn(self, node: str, minutes: float = 0, **fields: Any) -> None:
-        self.turn = {"node": node, "boot": "boot1", "drained": False} | fields
-        self.revision += 1
-        self.turn_ms = int((self.now - minutes * 60) * 1000)
+    @property
+    def turn(self) -> dict[str, Any] | None:
+        value = self.store.get(REBOOT)
+        return None if value is None else json.loads(value)
 
-    def _events(self) -> list[dict[str, Any]]:
-        value = None if self.turn is None else canned.base64(json.dumps(self.turn).encode())
-        return [{"revision": self.revision, "value": value, "time_ms": self.turn_ms}]
+    @property
+    def turn_lease(self) -> int:
+        return self.store.item(REBOOT).lease
+
+    def has_turn(self, node: str, minutes: float = 0, **fields: Any) -> None:
+        turn = {"node": node, "boot": "boot1", "drained": False} | fields
+        self.store.set(REBOOT, json.dumps(turn), time_ms=int((self.now - minutes * 60) * 1000))
+
+    def end_turn(self) -> None:
+        self.store.set(REBOOT, None)
 
     def _txn(self, asked: dict[str, Any]) -> dict[str, Any]:
-        if self._interfere is not None:
-            self._interfere()
-            self._interfere = None
-        (operation,) = asked["then"]
-        revision = 0 if self.turn is None else self.revision
-        succeeded = all(compare["modified"] == revision for compare in asked["compare"])
-        if succeeded and "delete" in operation:
-            self.done.append("free")
-            self.turn = None
-        elif succeeded:
-            self.done.append("take")
-            self.turn_lease = operation.get("lease")
-            value = json.loads(a2b_base64(operation["value"]))
-            self.has_turn(value.pop("node"), **value)
-        return {"succeeded": succeeded, "revision": self.revision, "failed": [], "results": []}
-
-    def before_next_txn(self, interfere: Callable[[], object]) -> None:
-        """Call `interfere` between the command's read of the turn and its next write."""
-        self._interfere = interfere
+        reply = self.store.answers["Txn"](asked)
+        if reply["succeeded"]:
+            self.done.append("free" if self.turn is None else "take")
+        return reply
 
     def time(self) -> float:
         return self.now

@@ -7,7 +7,6 @@ from types import SimpleNamespace
 import pytest
 
 from raftctl.commands.ha import drain_strict
-from raftd.ha.cluster import findings
 from raftd.ha.jobs import history
 from raftd.workloads import services
 from raftd.workloads.jobs import Run
@@ -46,7 +45,7 @@ def test_a_strict_drain_succeeds_after_the_services_have_moved(raftctl):
 
 @pytest.mark.parametrize("node", ["node1", "node2"])
 def test_a_strict_drain_warns_if_the_node_may_not_come_back(raftctl, fake_node, node):
-    blocked = findings.make("link-blocked", node, "cause", "")
+    blocked = canned.finding("link-blocked", node, "cause")
     fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [blocked]}}
     result = raftctl(*STRICT)
     assert (result.code, "node1 may not come back" in result.err) == (0, node == "node1")
@@ -129,7 +128,7 @@ def test_a_replicated_disk_must_not_need_the_node(
         "addresses": ["10.0.0.1", "10.0.0.2"],
     }
     cluster.keys["raftd/disks/shop"] = json.dumps(record)
-    stale = {"code": "replica-stale", "subject": "shop", "cause": "stale", "blocks_reboot": blocks}
+    stale = canned.finding("replica-stale", "shop", "stale", blocks_reboot=blocks)
     fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [stale]}}
     assert reasons(raftctl, node) == ("shop: stale" if is_needed else "")
     stale["muted"] = True
@@ -161,7 +160,7 @@ def test_a_drain_reports_the_interruption_of_a_service_that_has_returned(
 
 @pytest.mark.parametrize("code", ["service-no-standby", "replica-stale", "standby-broken"])
 def test_the_status_qualifies_safe_to_stop_if_a_failover_may_fail(raftctl, fake_node, code):
-    muted = findings.make(code, "shop", "cause", "") | {"muted": True}
+    muted = canned.finding(code, "shop", "cause") | {"muted": True}
     fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [muted]}}
     text = raftctl("status").text
     assert "Safe to stop  any one node\n" in text

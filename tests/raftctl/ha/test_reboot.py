@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 
 from raftctl.parsing import window
-from raftd.ha.cluster import findings
 from tests.raftctl.conftest import Raftctl
 from tests.raftctl.ha.reboot_cluster import NEEDED, NIGHTS, NOON, Cluster, cluster
 from tests.support import canned
@@ -97,7 +96,7 @@ def test_a_host_that_is_drained_during_its_health_checks_stays_drained(cluster, 
 
 def test_a_drain_leaves_a_turn_that_another_host_has_just_taken(cluster, raftctl):
     cluster.has_turn("node1")
-    cluster.before_next_txn(lambda: cluster.has_turn("node2"))
+    cluster.store.before_transaction(lambda: cluster.has_turn("node2"))
     result = raftctl("drain")
     assert (result.code, cluster.turn["node"]) == (6, "node2")
     assert "repeat the command" in result.err
@@ -243,28 +242,30 @@ def test_a_host_does_not_release_a_turn_that_another_host_has_just_taken(cluster
     cluster.has_turn("node1")
     cluster.boot = "boot2"
     cluster.needed = False
-    cluster.before_next_txn(lambda: cluster.has_turn("node2"))
+    cluster.store.before_transaction(lambda: cluster.has_turn("node2"))
     assert raftctl(*NEEDED).code == 0
     assert cluster.turn == {"node": "node2", "boot": "boot1", "drained": False}
 
 
 def test_the_turn_of_a_reboot_never_expires(cluster, raftctl):
     raftctl(*NEEDED)
-    assert (cluster.done[0], cluster.turn_lease) == ("take", None)
+    assert (cluster.done[0], cluster.turn_lease) == ("take", 0)
 
 
 @pytest.mark.parametrize(
     "code", ["next-start-fails", "link-blocked", "data-deleted", "unit-not-enabled"]
 )
 def test_a_host_whose_node_would_not_come_back_refuses_to_reboot(cluster, raftctl, code):
-    finding = findings.make(code, "node1", "the cause", "the command", "node1")
+    finding = canned.finding(code, "node1", "the cause", command="the command", host="node1")
     cluster.status["findings"] = [finding | {"blocks_reboot": True}]
     assert (raftctl(*NEEDED).code, cluster.done) == (6, [])
 
 
 @pytest.mark.parametrize("blocks", [True, False])
 def test_a_holder_refuses_to_reboot_if_all_standbys_fail_their_preflight(cluster, raftctl, blocks):
-    finding = findings.make("preflight-failed", "app.service", "the cause", "the command", "node2")
+    finding = canned.finding(
+        "preflight-failed", "app.service", "the cause", command="the command", host="node2"
+    )
     cluster.status["findings"] = [finding | {"blocks_reboot": blocks, "muted": True}]
     result = raftctl(*NEEDED)
     assert (result.code, "reboot" in cluster.done) == ((6, False) if blocks else (0, True))
@@ -308,7 +309,7 @@ def test_a_manual_reboot_waits_until_the_other_host_is_back(
 
     def come_back() -> None:
         if cluster.now > NOON + 60:
-            cluster.turn = None
+            cluster.end_turn()
 
     cluster.later = come_back
     result = raftctl("reboot")
@@ -354,8 +355,7 @@ def test_only_root_may_reboot_but_every_user_may_show_the_turn(
 def test_an_invalid_record_of_the_turn_prevents_all_reboots(
     cluster: Cluster, raftctl: Raftctl
 ) -> None:
-    cluster.has_turn("node2")
-    cluster.turn = {"until": "monday"}
+    cluster.store.set("raftd/reboot", '{"until": "monday"}')
     result = raftctl(*NEEDED)
     assert (result.code, cluster.done) == (6, [])
     assert "`raftctl kv delete raftd/reboot`" in result.err
@@ -400,17 +400,22 @@ def test_a_window_requires_when_needed(raftctl: Raftctl) -> None:
 # raftctl status
 
 
-def test_the_status_reports_a_host_that_keeps_the_turn(
+def test_a_member_that_keeps_the_turn_has_a_warning_in_the_json_status(
     cluster: Cluster, raftctl: Raftctl, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    def warnings() -> list[list[str]]:
+        members = json.loads(raftctl("status", "-o", "json").out)["members"]
+        return [member["warnings"] for member in members]
+
     monkeypatch.setattr("time.time_ns", lambda: int(NOON * 1e9))
     cluster.has_turn("node2", minutes=29)
-    assert (raftctl("status", "--check").code, "Problems" in raftctl("status").text) == (0, False)
+    assert warnings() == [[], [], []]
     cluster.has_turn("node2", minutes=45)
-    warning = "has had the turn to reboot for 45 min, which blocks other hosts"
-    assert f"node2  {warning}\n" in raftctl("status").text
-    checked = raftctl("status", "--check")
-    assert (checked.code, checked.text) == (1, f"RAFTD WARNING: node2: {warning}\n")
+    assert warnings() == [
+        [],
+        ["has had the turn to reboot for 45 min, which blocks other hosts"],
+        [],
+    ]
 
 
 def test_the_age_of_a_turn_is_measured_by_the_clocks_of_most_hosts(raftctl, cluster):
@@ -420,6 +425,6 @@ def test_the_age_of_a_turn_is_measured_by_the_clocks_of_most_hosts(raftctl, clus
         member["clock_ms"] = 0 if member["name"] == "node1" else -86_400_000
     cluster.has_turn("node2", since_ms=int(NOON * 1000))
     assert raftctl(*NEEDED).code == 0
-    cluster.turn = None
+    cluster.end_turn()
     raftctl(*NEEDED)
     assert cluster.turn["since_ms"] == NOON * 1000

@@ -2,7 +2,6 @@
 
 import pytest
 
-from raftd.ha.cluster import findings
 from raftd.workloads.keys import BLOCKED_REBOOTS
 from tests.raftctl.ha.reboot_cluster import NEEDED, cluster
 from tests.support import canned
@@ -11,7 +10,7 @@ __all__ = ["cluster"]
 
 
 def blocking(code, unit):
-    return findings.make(code, unit, code, "raftctl units") | {"blocks_reboot": True}
+    return canned.finding(code, unit, code, command="raftctl units") | {"blocks_reboot": True}
 
 
 @pytest.fixture(autouse=True)

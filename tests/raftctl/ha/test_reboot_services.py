@@ -97,7 +97,7 @@ def test_other_services_do_not_delay_the_next_host(cluster, boots, before, after
 
 def test_recording_the_services_keeps_a_concurrent_drain(cluster, raftctl):
     def drain_before_the_record(_):
-        cluster.before_next_txn(lambda: cluster.has_turn("node1", drained=True))
+        cluster.store.before_transaction(lambda: cluster.has_turn("node1", drained=True))
         return [DB]
 
     cluster.units = drain_before_the_record

@@ -8,10 +8,10 @@ from raftd import job_host
 from raftd.boot_id import compact_boot_id
 from raftd.ha.cluster import survey
 from raftd.ha.jobs import history
-from raftd.ha.reboot import steps
 from raftd.workloads.jobs import Run
 from raftd.workloads.services import Candidate
 from tests.raftctl.ha.reboot_cluster import JOB, NEEDED, cluster
+from tests.support import canned
 
 __all__ = ["cluster"]
 
@@ -64,7 +64,7 @@ def test_a_service_that_is_down_after_the_drain_postpones_the_reboot(cluster, ra
         return {"a.service": queue} if "drain" in cluster.done and not stale else {}
 
     monkeypatch.setattr(survey, "units", units)
-    cluster.status["findings"], failed = [], "is broken: has failed"
+    failed = "is broken: has failed"
     for states, reboots in (
         ({"node1": "waits", "node2": failed}, False),
         ({"node2": failed, "node1": "waits"}, False),
@@ -72,7 +72,8 @@ def test_a_service_that_is_down_after_the_drain_postpones_the_reboot(cluster, ra
         ({"node2": "runs", "node1": "waits"}, True),
         ({"node2": failed, "node1": failed}, True),
     ):
-        cluster.done, cluster.turn = [], None
+        cluster.done = []
+        cluster.end_turn()
         raftctl(*NEEDED)
         assert cluster.done[2] == ("reboot" if reboots else "undrain"), states
 
@@ -84,15 +85,10 @@ def test_an_interrupted_reboot_releases_its_turn_while_dpkg_runs(cluster, raftct
     assert cluster.done == ["undrain", "free", "allow apt"]
 
 
-def test_a_service_that_needs_this_host_postpones_the_reboot(cluster, raftctl, monkeypatch):
-    monkeypatch.setattr(steps, "why_needed", lambda _, node: f"a.service is held on {node}")
-    assert (raftctl(*NEEDED).text, cluster.done) == ("a.service is held on node1\n", [])
-
-
 @pytest.mark.parametrize("blocks", [True, False])
 @pytest.mark.parametrize("muted", [True, False])
 def test_a_finding_that_blocks_reboots_does_so_even_if_it_is_muted(cluster, raftctl, blocks, muted):
-    found = {"code": "any", "subject": "a.service", "cause": "is held", "blocks_reboot": blocks}
-    cluster.status["findings"] = [found | {"muted": muted}]
+    found = canned.finding("job-failed", "a.service", "is held", blocks_reboot=blocks)
+    cluster.status["findings"] = [found | {"code": "any", "muted": muted}]
     assert ("a.service: is held" in raftctl(*NEEDED).text) == blocks
     assert cluster.done == ([] if blocks else ["take", "drain", "reboot"])

@@ -10,7 +10,6 @@ import pytest
 from raftctl.commands.ha import restart
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.margins import Margins
-from raftd.ha.cluster import findings
 from raftd.ha.local import files
 from raftd.ha.local.files import Files, SavedLease
 from tests.raftctl.ha.reboot_cluster import Cluster
@@ -18,19 +17,14 @@ from tests.support import canned
 
 
 class Restarting(Cluster):
-    """The end of the lease deletes the turn."""
-
     def __init__(self, fake_node):
         super().__init__(fake_node)
         self.starts, self.locked = True, False
-        fake_node.answers.update(
-            Grant={"lease": 9, "ttl_ms": 300_000, "until_ms": 0}, Revoke=self._revoke
-        )
+        fake_node.answers["Revoke"] = self._revoke
 
     def _revoke(self, asked):
         self.done.append("free")
-        self.turn = None
-        return {"existed": True}
+        return self.store.answers["Revoke"](asked)
 
     def try_lock(self):
         self.locked = super().try_lock()
@@ -59,7 +53,7 @@ def test_a_node_restarts_after_the_turn_of_another_host(cluster, raftctl):
     cluster.has_turn("node2", boot="")
     assert raftctl("restart", "--wait", "10s").code == 6
     assert cluster.done == []
-    cluster.later = lambda: setattr(cluster, "turn", None)
+    cluster.later = cluster.end_turn
     waits, restarted = map(json.loads, raftctl("restart", "-o", "json").text.splitlines())
     assert "node2 has been restarting its node since" in waits["message"]
     assert restarted["event"] == "restarted"
@@ -69,7 +63,7 @@ def test_a_node_restarts_after_the_turn_of_another_host(cluster, raftctl):
 def test_a_waiting_restart_lets_the_timer_finish_this_hosts_reboot(cluster, raftctl):
     def timer():
         if not cluster.locked:
-            cluster.turn = None
+            cluster.end_turn()
 
     cluster.has_turn("node1", boot="the previous boot")
     cluster.later = timer
@@ -78,13 +72,13 @@ def test_a_waiting_restart_lets_the_timer_finish_this_hosts_reboot(cluster, raft
 
 def test_a_restart_waits_for_the_etcd_port_of_another_node(cluster, raftctl):
     for node, code in ("node2", 6), ("node1", 0):
-        cluster.status["findings"] = [findings.make("port-waiting", node, "cause", "")]
+        cluster.status["findings"] = [canned.finding("port-waiting", node, "cause")]
         assert (raftctl("restart", "--wait", "10s").code, bool(cluster.done)) == (code, not code)
 
 
 @pytest.mark.parametrize("code", ["port-waiting", "member-warning"])
 def test_a_restart_that_closes_a_port_fails_and_keeps_the_turn(cluster, raftctl, code):
-    closed = [findings.make(code, "node1", "cannot listen", "")]
+    closed = [canned.finding(code, "node1", "cannot listen")]
     cluster.restart = lambda _: cluster.status.update(findings=closed)
     result = raftctl("restart")
     assert (result.code, cluster.done) == (1, ["take"])
@@ -112,7 +106,7 @@ def test_a_node_that_does_not_come_back_keeps_the_turn(cluster, raftctl):
 def test_a_restart_does_not_cost_a_service_its_lock(
     raftctl, fake_node, tmp_path, ttl_s, runs_here, direct, code
 ):
-    fake_node.answers["List"] = {"leases": [{"id": 1, "direct": direct}]}
+    fake_node.answers["List"] = {"leases": [canned.lease(1, direct=direct)]}
     (tmp_path / "run/raftd-elect").mkdir(parents=True)
     agent = Files("app.service")
     agent.register()
@@ -135,30 +129,31 @@ def test_only_a_definite_obstacle_on_this_host_prevents_a_restart(cluster, raftc
         ("next-start-unknown", False, 0),
         ("unit-not-enabled", True, 0),
     ):
-        found = findings.make(code, "node1", "the cause", "the command", "node1")
+        found = canned.finding(code, "node1", "the cause", command="the command", host="node1")
         cluster.status["findings"] = [found | {"blocks_reboot": is_here, "muted": True}]
         cluster.done.clear()
         assert (raftctl("restart").code, bool(cluster.done)) == (status, not status), code
 
 
 def test_a_node_is_not_restarted_if_another_host_takes_the_turn_first(cluster, raftctl, fake_node):
-    cluster.before_next_txn(lambda: cluster.has_turn("node2", boot=""))
+    cluster.store.before_transaction(lambda: cluster.has_turn("node2", boot=""))
     fake_node.answers["Revoke"] = {"existed": True}  # This lease has no key.
     assert (raftctl("restart", "--wait", "0").code, cluster.done) == (6, [])
     assert cluster.turn["node"] == "node2"
 
 
 def test_an_obstacle_that_appears_while_the_turn_is_taken_prevents_the_restart(cluster, raftctl):
-    finding = findings.make("next-start-fails", "node1", "cause", "command", "node1")
+    finding = canned.finding("next-start-fails", "node1", "cause", command="command", host="node1")
     obstacles = [finding | {"blocks_reboot": True}]
-    cluster.before_next_txn(lambda: cluster.status.update(findings=obstacles))
+    cluster.store.before_transaction(lambda: cluster.status.update(findings=obstacles))
     assert (raftctl("restart").code, cluster.done) == (6, ["take", "free"])
 
 
 def test_an_unhealthy_node_keeps_the_turn_until_its_lease_expires(cluster, raftctl):
     cluster.restart = lambda _: cluster.status["members"][0].update(problem="the disk is full")
     result = raftctl("restart")
-    assert (result.code, cluster.done, cluster.turn_lease) == (1, ["take"], 9)
+    assert (result.code, cluster.done) == (1, ["take"])
+    assert cluster.store.leases()[cluster.turn_lease].ttl_ms == 300_000
     assert "is not healthy: node1: the disk is full" in result.err
 
 

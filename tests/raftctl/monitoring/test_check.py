@@ -12,10 +12,12 @@ from tests.support import canned
 from tests.support.fake_daemon import SILENCE, Error, FakeDaemon
 
 _CLOCK = "its clock is 3600.0 s ahead of the others"
+_WARNING = canned.member_finding("member-warning", "node3", _CLOCK)
+_PROBLEM = canned.member_finding("member-problem", "node3", "disk full")
 
 
-def _with(**fields: Any) -> dict[str, Any]:
-    status = canned.healthy()
+def _with(*findings: dict[str, Any], **fields: Any) -> dict[str, Any]:
+    status = canned.healthy() | {"findings": findings}
     status["members"][2] |= fields
     return status
 
@@ -30,9 +32,9 @@ def _with(**fields: Any) -> dict[str, Any]:
             "OK: node2 leads, the cluster tolerates 1 more failure; node3 is drained",
         ),
         (canned.one_down(), 1, "WARNING: node3: does not respond"),
-        (_with(warnings=[_CLOCK]), 1, f"WARNING: node3: {_CLOCK}"),
+        (_with(_WARNING), 1, f"WARNING: node3: {_CLOCK}"),
         (
-            _with(warnings=[_CLOCK], problem="disk full"),
+            _with(_PROBLEM, _WARNING),
             1,
             "WARNING: node3: disk full (and 1 more: see raftctl status)",
         ),

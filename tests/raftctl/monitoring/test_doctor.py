@@ -6,13 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from raftd.ha.cluster import findings
 from tests.support import canned
 from tests.support.fake_daemon import SILENCE
 
-JOB = findings.make("job-failed", "a\x1b[2J", "it failed", "journalctl", "node2")
-DOWN = findings.make("service-down", "web.service", "runs nowhere", "raftctl units")
-BLIND = findings.make("not-ready", "node1", "cannot serve clients", "raftctl doctor")
+JOB = canned.finding("job-failed", "a\x1b[2J", "it failed", command="journalctl", host="node2")
+DOWN = canned.finding("service-down", "web.service", "runs nowhere", command="raftctl units")
+BLIND = canned.finding("not-ready", "node1", "cannot serve clients", command="raftctl doctor")
 
 
 @pytest.mark.parametrize(
@@ -42,9 +41,12 @@ def codes(raftctl, *words, timeout="20"):
     return [each["code"] for each in json.loads(result.out)["findings"]]
 
 
-def test_findings_are_derived_from_a_status_that_has_none(daemon, raftctl):
-    daemon.answers["GetStatus"] = {"status": canned.no_quorum()}
-    assert codes(raftctl) == ["no-quorum", "member-problem", "member-down", "member-down"]
+def test_a_finding_about_a_service_includes_its_last_errors(daemon, raftctl, monkeypatch):
+    monkeypatch.setattr("raftd.ha.systemd.services.last_errors", lambda unit: [unit, "crashed"])
+    daemon.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [DOWN, JOB]}}
+    cause = "runs nowhere. Its last log lines on node1: web.service | crashed"
+    found = json.loads(raftctl("doctor", "-o", "json").out)["findings"]
+    assert found == [DOWN | {"cause": cause}, JOB]
 
 
 def test_a_frozen_node_is_reported_as_silent(daemon, raftctl):

@@ -7,12 +7,12 @@ import json
 
 import pytest
 
-from raftd.ha.cluster.encoding import wire
 from raftd.workloads import agents
 from raftd.workloads.keys import BOOTS, place_of, report_of
 from raftd.workloads.services import UNRECORDED, Move, encode
 from raftd.workloads.status import Status
 from tests.raftctl.monitoring.unit_history import FIRST, KEY, LOCK, serve
+from tests.support import canned
 
 
 def test_the_move_of_a_failed_service_is_explained_with_its_cause(daemon, raftctl):
@@ -182,9 +182,8 @@ def test_only_an_observation_gives_an_upper_bound(daemon, raftctl, ages, length)
 def test_a_standby_is_blamed_only_for_a_reported_failure(daemon, raftctl, fields, seen, is_blamed):
     key, _, value = written = report(1, "b", **fields)
     serve(daemon, place(1, "b", Status.UNFIT), written)
-    daemon.answers["Locks"]["claims"][0]["process"] = wire(Status.UNFIT.encode())
-    item = {"key": wire(key.encode()), "value": wire(value.encode())}
-    daemon.answers["Range"]["items"].append(item | {"created": 1, "modified": 1, "version": 1})
+    daemon.answers["Locks"]["claims"][0]["process"] = canned.base64(Status.UNFIT.encode())
+    daemon.answers["Range"]["items"].append(canned.item(key.encode(), value.encode()))
     text = " ".join(raftctl("explain", "web").text.split())
     assert seen in text
     assert ("Next on b" in text) == ("Seen on b: its check fails" in text) == is_blamed

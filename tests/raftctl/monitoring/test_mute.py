@@ -6,7 +6,6 @@ from binascii import a2b_base64
 
 import pytest
 
-from raftd.ha.cluster.findings import make
 from tests.raftctl.ha.units_cluster import Cluster
 from tests.support import canned
 
@@ -27,9 +26,7 @@ def keys(daemon):
 
 @pytest.fixture(autouse=True)
 def status(daemon):
-    status = canned.healthy() | {"findings": [make(LOCAL, "db.service", "stays", "ls")]}
-    for each in status["members"]:
-        each["version"] = "0.10.0"
+    status = canned.healthy() | {"findings": [canned.finding(LOCAL, "db.service", "stays")]}
     daemon.answers["GetStatus"] = lambda _: {"status": status}
     return status
 
@@ -94,9 +91,6 @@ def test_the_command_reports_where_a_mute_has_no_effect(raftctl, status):
     assert "can still block a reboot" in raftctl("mute", "service-held").text
     status["findings"][0]["severity"] = "critical"
     assert "db.service is not muted while it is critical" in raftctl("mute", LOCAL).text
-    status["members"][0]["version"] = "0.5.0"
-    for words in ([], [LOCAL]):
-        assert "node1 runs raftd 0.5.0, which ignores mutes" in raftctl("mute", *words).text
 
 
 @pytest.mark.parametrize(
@@ -125,7 +119,7 @@ def test_a_muted_warning_stays_visible_and_hides_no_other(raftctl, status):
     assert result(raftctl, "status", "--check")["reason"].endswith("failure; 1 muted warning")
     assert result(raftctl, "doctor")["findings"] == status["findings"]
     assert "db.service  (muted) stays" in raftctl("status").text
-    status["findings"].append(make("job-failed", "report", "failed", "ls"))
+    status["findings"].append(canned.finding("job-failed", "report", "failed"))
     assert raftctl("status", "--check")[:2] == (1, b"RAFTD WARNING: report: failed\n")
     done = raftctl("doctor")
     heads = ["WARNING job-failed report", f"(muted) WARNING {LOCAL} db.service"]
@@ -133,7 +127,7 @@ def test_a_muted_warning_stays_visible_and_hides_no_other(raftctl, status):
 
 
 def test_muting_a_dangerous_cause_says_that_the_warning_stays_active(raftctl, status):
-    danger = make("replica-setup", "shop", "writes are not protected", "ls")
+    danger = canned.finding("replica-setup", "shop", "writes are not protected")
     status["findings"] = [danger | {"never_muted": True}]
     stored = result(raftctl, "mute", "replica-setup", "shop")
     assert (stored["changed"], stored["matches"]) == (True, [])

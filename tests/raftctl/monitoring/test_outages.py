@@ -10,11 +10,11 @@ from functools import partial
 import pytest
 
 from raftctl.diagnosis.explain import failures, moves, outages
+from raftctl.diagnosis.explain.history import KeyChange
 from raftctl.diagnosis.explain.outage import Outage
 from raftd.errors import CallFailed
 from raftd.ha.agent.holder import STEADY_S
 from raftd.ha.base.margins import Margins
-from raftd.ha.cluster.encoding import wire
 from tests.raftctl.monitoring.unit_history import FIRST, LOCK, serve
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_nodes import ADMIN
@@ -58,9 +58,9 @@ def shown(world, monkeypatch):
 
     def history(_session, key, *, prefix):
         for each in world.do(partial(read, key)):
-            value = None if each.value is None else wire(each.value)
-            common = {"revision": each.revision, "time_ms": each.time_ms, "node": each.node}
-            yield common | {"key": wire(each.key), "value": value, "lease": each.lease}
+            text = (each.value or b"").decode()
+            origin = (each.revision, each.time_ms, each.node)
+            yield KeyChange(*origin, each.key.decode(), text, each.value is None, each.lease)
 
     for module in (failures, moves, outages):
         monkeypatch.setattr(module, "history", history)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import json
 import re
+from typing import Any
 
 import pytest
 
 from raftctl.output import status_view
 from raftd import __version__
-from raftd.ha.cluster.responses import Status
 from tests.raftctl.conftest import Golden, Raftctl
 from tests.support import canned
 from tests.support.fake_daemon import SILENCE, Error, FakeDaemon
@@ -19,8 +19,8 @@ def _plain(text: str, _look: str) -> str:
     return text
 
 
-def _shown(status: object, width: int = 80) -> str:
-    shape: Status = status  # type: ignore[assignment]
+def _shown(status: dict[str, Any], width: int = 80) -> str:
+    shape = canned.decoded(status)
     return "".join(f"{line}\n" for line in status_view.lines(shape, width, _plain, canned.NOW_MS))
 
 
@@ -69,22 +69,17 @@ def test_the_table_shows_a_learner_and_its_own_term() -> None:
     assert line.split() == ["node1", "follower", "(learner)", "this", "node", "6", "20412", "0"]
 
 
-def test_a_match_index_of_0_is_not_shown_for_a_member_that_does_not_answer() -> None:
-    """A new leader starts with 0, which does not say what the member has."""
-    members = [canned.unknown("node3", match_index=0, behind=20_412), canned.member("node1")]
-    shown = _shown(canned.healthy() | {"members": members}).splitlines()
-    assert next(line.split()[-3:] for line in shown if line.startswith("node3")) == ["-"] * 3
-
-
-def test_warnings_are_listed_after_problems() -> None:
-    members = [canned.member("node1", warnings=["its clock is off"], problem="disk full")]
-    shown = _shown(canned.healthy() | {"members": members}).splitlines()
-    assert shown[-3:] == ["Problems", "node1  disk full", "node1  its clock is off"]
+def test_muted_findings_are_listed_last() -> None:
+    muted = canned.finding("member-warning", "node1", "its clock is off", muted=True)
+    problem = canned.finding("member-problem", "node1", "disk full")
+    shown = _shown(canned.healthy() | {"findings": [muted, problem]}).splitlines()
+    assert shown[-3:] == ["Problems", "node1  disk full", "node1  (muted) its clock is off"]
 
 
 def test_a_node_that_knows_no_members_says_why_and_no_more() -> None:
     reason = "node4 is refused by node1: it came back with another node id"
     outside = {"writable": False, "reason": reason, "leader": None, "voters": 0, "members": []}
+    outside["findings"] = [canned.finding("no-quorum", "cluster", f"cannot write: {reason}")]
     assert _shown(canned.no_quorum() | {"node": "node4"} | outside).splitlines() == [
         f"Can write  NO: {reason}",
         "Seen by    node4 (pre-candidate)",
@@ -158,6 +153,7 @@ def test_control_characters_from_members_are_escaped(daemon: FakeDaemon, raftctl
     hostile = "\x1b]0;owned\x07\x9b2J\u202e\nnode9"
     member = canned.member("node2", version=hostile, problem=hostile, role=hostile)
     status = canned.healthy() | {"members": [member], "cluster_id": hostile, "leader": hostile}
+    status["findings"] = [canned.finding("member-problem", hostile, hostile)]
     daemon.answers["GetStatus"] = {"status": status}
     for words in (("status",), ("members",), ("leader",), ("status", "-o", "json")):
         text = raftctl(*words).text
@@ -266,3 +262,27 @@ def test_the_remaining_wait_after_a_restore() -> None:
     shown = _shown(canned.healthy() | {"restore_wait_ms": 42_000})
     assert "\nRestore       services and leases wait for another 42 s\n" in shown
     assert "Restore" not in _shown(canned.healthy() | {"restore_wait_ms": 0})
+
+
+@pytest.mark.parametrize(
+    ("words", "method"),
+    [
+        ("status", "GetStatus"),
+        ("doctor", "GetStatus"),
+        ("members", "GetStatus"),
+        ("version", "GetVersion"),
+        ("metrics", "GetMetrics"),
+        ("top", "GetMetrics"),
+        ("events", "GetEvents"),
+        ("clients", "ListClients"),
+        ("clients ca", "ListAuthorities"),
+    ],
+)
+def test_a_malformed_reply_is_an_error(
+    daemon: FakeDaemon, raftctl: Raftctl, words: str, method: str
+) -> None:
+    fields = ("status", "version", "metrics", "records", "clients", "authorities")
+    daemon.answers[method] = {name: [{"name": 1}] for name in fields}
+    result = raftctl(*words.split())
+    assert result.code == 1
+    assert f"malformed reply to io.raftd.Node.{method}: " in result.err

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster import findings, survey
+from raftd.ha.cluster import survey
 from raftd.ha.jobs import history
 from raftd.ha.reboot import comeback, work
 from raftd.workloads.services import Candidate
@@ -17,11 +17,11 @@ HOST = SimpleNamespace(
 
 
 def test_a_disabled_unit_prevents_a_reboot_but_not_a_restart():
-    found = findings.make("unit-not-enabled", "node1", "the cause", "the command")
+    found = canned.finding("unit-not-enabled", "node1", "the cause", command="the command")
     status = canned.healthy() | {"findings": [found | {"blocks_reboot": True, "muted": True}]}
-    comeback.check(status, HOST, reboots=False)
+    comeback.check(canned.decoded(status), HOST, reboots=False)
     with pytest.raises(Failure, match=r"the cause.*the command"):
-        comeback.check(status, HOST, reboots=True)
+        comeback.check(canned.decoded(status), HOST, reboots=True)
 
 
 def test_a_reboot_waits_for_a_service_that_may_need_the_host(monkeypatch):
