@@ -36,18 +36,27 @@ _SIZE_UNITS = ("KiB", "MiB", "GiB", "TiB", "PiB", "EiB")
 _DURATIONS = ((86400, "d", 3600, "h"), (3600, "h", 60, "min"), (60, "min", 1, "s"))
 
 
+class InvalidQuantity(ValueError):
+    """A text that is no duration or size. Unlike the `problem`, the `advice` does not quote it."""
+
+    def __init__(self, problem: str, advice: str) -> None:
+        super().__init__(f"{problem}; {advice}")
+        self.problem = problem
+        self.advice = advice
+
+
 def duration_s(text: str, unit: str = "s") -> float:
     """Parse a systemd.time(7) time span into seconds: "90", "1.5h", "1h 30min", "2hours".
 
     A number without a unit has `unit`. Letter case does not matter, except that M is months.
-    Raises ValueError with a message for the user.
+    Raises InvalidQuantity.
     """
     rest = text.strip()
     total_us = 0
     while part := re.match(rf"{_NUMBER}\s*([^\W\d_]+|$)\s*", rest):
         name = part[3] or unit
         if name == "M" and any(char in "HDS" for char in text):
-            raise ValueError(f"M in {_quoted(text)} would mean months; use min or months")
+            raise InvalidQuantity(f"M in {_quoted(text)} would mean months", "use min or months")
         length_us = _TIMES_US.get("month" if name == "M" else name.lower())
         if length_us is None:
             break
@@ -55,19 +64,20 @@ def duration_s(text: str, unit: str = "s") -> float:
         rest = rest[part.end() :]
         if not rest:
             return total_us / _SECOND_US
-    raise ValueError(f"{_quoted(text)} is not a duration; use a value such as 90s, 1.5h or 1h30min")
+    raise InvalidQuantity(
+        f"{_quoted(text)} is not a duration", "use a value such as 90s, 1.5h or 1h30min"
+    )
 
 
 def size_bytes(text: str) -> int:
     """Parse a size such as "4096", "64MiB" or "1.5 G" into bytes, ignoring letter case.
 
-    M and MiB are powers of 1024, as in systemd; MB is a power of 1000. Raises ValueError with a
-    message for the user.
+    M and MiB are powers of 1024, as in systemd; MB is a power of 1000. Raises InvalidQuantity.
     """
     match = re.fullmatch(rf"{_NUMBER}\s*([a-z]*)", text.strip().lower())
     if match is None or match[3] not in _SIZES or (match[2] and _SIZES[match[3]] == 1):
-        raise ValueError(
-            f"{_quoted(text)} is not a size; use a value such as 512KiB, 64MiB or 2GiB"
+        raise InvalidQuantity(
+            f"{_quoted(text)} is not a size", "use a value such as 512KiB, 64MiB or 2GiB"
         )
     return _scaled(match, _SIZES[match[3]])
 

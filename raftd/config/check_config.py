@@ -12,10 +12,11 @@ import click
 import msgspec
 
 from raftd.config import credentials, places, port_tls, say
-from raftd.config.config import Config, ConfigError, load
+from raftd.config.config import TABLES, Config, ConfigError, load
 from raftd.config.credentials import CredentialsError
 from raftd.exit_status import ExitStatus
 from raftd.journal import levels
+from raftd.setting_table import Setting
 
 CONFIGURATION_FILE = click.Path(path_type=Path, readable=False)
 """click does not check whether the file can be read: `load_or_exit` reports that with the rest."""
@@ -47,8 +48,9 @@ def check_config(file: Path) -> None:
             say.fail(str(error), ExitStatus.CONFIGURATION)
         for warning in port_tls.warnings(config.etcd, files, (), time.time()):
             say.warning(warning)
-    width = max(len(key) for key, _ in _rows(config))
-    for key, value in _rows(config):
+    rows = list(_rows(config))
+    width = max(len(key) for key, _ in rows)
+    for key, value in rows:
         click.echo(f"{key:{width}}  {value}")
 
 
@@ -66,38 +68,36 @@ def load_or_exit(file: Path) -> Config:
     return config
 
 
-def _rows(config: Config) -> Iterator[tuple[str, object]]:
-    yield "file", config.source
-    yield "name", config.name
-    if config.cluster:
-        yield "cluster", config.cluster
-    if config.join:
-        yield (
-            "join",
-            f"cluster {config.join.cluster_id.hex()}, admitted by entry {config.join.index}",
-        )
-    for name, address in config.members.items():
-        own = " (this node)" if name == config.name else ""
-        yield "member", f"{name} at {address or 'no address'}{own}"
-    yield "listen", config.listen or "nowhere: no other node can connect"
-    if config.own_keys:
-        yield "own_keys", "true"
-    elif config.tls is not None:
-        for key, value in msgspec.structs.asdict(config.tls).items():
-            yield f"tls.{key}", value
-    yield "data_dir", config.data_dir
-    yield "socket", config.socket
-    yield "socket_group", config.socket_group or "the group of the process"
-    yield "election_timeout_ms", "{} to {}".format(*config.election_timeout_ms)
-    yield "heartbeat_interval_ms", config.heartbeat_interval_ms
-    yield "check_interval_ms", config.check_interval_ms
-    yield "priority", config.priority
-    yield "log", config.log
-    for key, value in msgspec.structs.asdict(config.limits).items():
-        yield f"limits.{key}", value
-    yield from config.etcd.rows()
-    if config.metrics.listen:
-        yield "metrics.listen", ", ".join(map(str, config.metrics.listen))
+def _rows(config: Config) -> Iterator[tuple[str, str]]:
+    """Yield the name and the displayed value of each setting that has an effect."""
+    yield "file", str(config.source)
+    for field, value in msgspec.structs.asdict(config).items():
+        if field in TABLES[""]:
+            yield from _row(field, TABLES[""][field], value)
+        elif field == "members":
+            for name, address in config.members.items():
+                own = " (this node)" if name == config.name else ""
+                yield "member", f"{name} at {address or 'no address'}{own}"
+        elif field in TABLES:
+            for key, inner_value in _in_use(config, field).items():
+                yield from _row(f"{field}.{key}", TABLES[field][key], inner_value)
+
+
+def _in_use(config: Config, header: str) -> dict[str, object]:
+    """Return the values of a table, without those of features that are disabled."""
+    table = getattr(config, header)
+    if header == "tls" and (table is None or config.own_keys):
+        return {}
+    values = msgspec.structs.asdict(table)
+    is_port = "listen" in values
+    if not is_port:
+        return values
+    return {key: value for key, value in values.items() if value} if table.listen else {}
+
+
+def _row(name: str, setting: Setting, value: object) -> Iterator[tuple[str, str]]:
+    if setting.display is not None and (shown := setting.display(value)):
+        yield name, shown
 
 
 def only_configuration() -> Path:

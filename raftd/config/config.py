@@ -1,31 +1,34 @@
 """Reads a node's configuration file. `load` returns a `Config` or reports every problem.
 
 The settings of a `Config` are consistent. Neither the network nor the data directory is checked.
-etc/raftd.toml describes each setting, and raftd.config.settings checks single values.
+
+Each setting is declared once, as an annotated field of `Config` or of the struct for its table.
+`TABLES` collects the declarations for the parser, `raftd check-config` and raftd.config.shared.
+etc/raftd.toml describes the settings to users, and a test compares it with `TABLES`.
 """
 
 from __future__ import annotations
 
-import difflib
 import hashlib
 import os
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 
-from raftd import toml_file
+from raftd import setting_table, toml_file
 from raftd.config import places, settings, toml_text
 from raftd.config.credentials import TlsFiles
-from raftd.config.etcd import CHECKS as ETCD
 from raftd.config.etcd import Etcd
 from raftd.config.join import Join
-from raftd.config.metrics import CHECKS as METRICS
 from raftd.config.metrics import Metrics
-from raftd.config.settings import InvalidSetting, show
+from raftd.setting_table import InvalidSetting, Setting, Tables, count, duration, flag, show, size
 from raftd.wire import address
 
+KiB = 1 << 10
+MiB = 1 << 20
+GiB = 1 << 30
 ENTRY_OVERHEAD_BYTES = 4 << 10  # more than what is added to a command on its way to the log
 
 
@@ -37,56 +40,79 @@ class ConfigError(Exception):
         self.problems = problems
 
 
-_EARLY_ENTRY_BYTES = 1 << 20
-"""The default entry_bytes of release 0.1.0, which rejects larger entries unless configured."""
+_EARLY_ENTRY_BYTES = 1 * MiB
+"""The default of entry_bytes is lowered as far as this, its value in release 0.1.0, so that the
+other limits in files from that release still fit."""
 
 
 class Limits(msgspec.Struct, frozen=True):
-    """The [limits] table. etc/raftd.toml describes each setting."""
+    """The [limits] table."""
 
-    entry_bytes: int = 2 << 20
-    append_bytes: int = 1 << 20
-    in_flight: int = 2
-    uncommitted_bytes: int = 64 << 20
-    log_memory_bytes: int = 4 << 20
-    segment_bytes: int = 64 << 20
-    snapshot_log_bytes: int = 256 << 20
-    log_tail_bytes: int = 64 << 20
-    history_bytes: int = 64 << 20
-    history_days: int = 30
-    connections: int = 1024
+    entry_bytes: Annotated[int, Setting(size(1 * KiB, 32 * MiB), is_shared=True)] = 2 * MiB
+    append_bytes: Annotated[int, Setting(size(16 * KiB, 32 * MiB), is_shared=True)] = 1 * MiB
+    in_flight: Annotated[int, Setting(count(1, 64))] = 2
+    uncommitted_bytes: Annotated[int, Setting(size(64 * KiB, 4 * GiB))] = 64 * MiB
+    log_memory_bytes: Annotated[int, Setting(size(64 * KiB, 16 * GiB))] = 4 * MiB
+    segment_bytes: Annotated[int, Setting(size(64 * KiB, 1 * GiB))] = 64 * MiB
+    snapshot_log_bytes: Annotated[int, Setting(size(64 * KiB, 1024 * GiB))] = 256 * MiB
+    log_tail_bytes: Annotated[int, Setting(size(0, 1024 * GiB))] = 64 * MiB
+    history_bytes: Annotated[int, Setting(size(1 * MiB, 1024 * GiB), is_shared=True)] = 64 * MiB
+    history_days: Annotated[int, Setting(duration(1, 36_500, "days"), is_shared=True)] = 30
+    connections: Annotated[int, Setting(count(1, 65_536))] = 1024
+
+
+def _display_join(join: Join | None) -> str:
+    return f"cluster {join.cluster_id.hex()}, admitted by entry {join.index}" if join else ""
+
+
+def _display_listen(url: str) -> str:
+    return url or "nowhere: no other node can connect"
+
+
+def _display_if_true(is_set: bool) -> str:
+    return "true" if is_set else ""
+
+
+def _display_group(group: str | None) -> str:
+    return group or "the group of the process"
+
+
+def _display_range(ends: tuple[int, int]) -> str:
+    return f"{ends[0]} to {ends[1]}"
 
 
 class Config(msgspec.Struct, frozen=True, kw_only=True):
-    """All settings of a node. Paths are absolute, and addresses are in their normal form."""
+    """All settings of a node, in the order in which `raftd check-config` prints them.
 
-    name: str
-    data_dir: Path
-    listen: str
-    """Empty if the node opens no port for other nodes."""
-    advertise: str
+    Paths are absolute, and addresses are in their normal form."""
+
+    name: Annotated[str, Setting(settings.name)]
+    cluster: Annotated[str, Setting(settings.label)] = ""
+    join: Annotated[Join | None, Setting(settings.join, display=_display_join)] = None
+    """Set only for a node that was added to an existing cluster."""
     members: dict[str, str]
     """The initial members, name -> address. They are used to create the data directory, and to
     find members that have moved. A single node may have an empty address."""
-    cluster: str = ""
-    join: Join | None = None
-    """Set only for a node that was added to an existing cluster."""
-    priority: int = 1
-    election_timeout_ms: tuple[int, int] = (1000, 2000)
-    heartbeat_interval_ms: int = 100
-    check_interval_ms: int = 10_000
-    log: str = "info"
-    socket: Path
-    socket_group: str | None = None
-    allow_plaintext: bool = False
-    own_keys: bool = False
+    listen: Annotated[str, Setting(settings.url, display=_display_listen)]
+    """Empty if the node opens no port for other nodes."""
+    advertise: Annotated[str, Setting(settings.dialable_url, display=None)]
+    allow_plaintext: Annotated[bool, Setting(flag, display=None)] = False
+    own_keys: Annotated[bool, Setting(flag, display=_display_if_true)] = False
     tls: TlsFiles | None = None
     """The files for encrypted connections, or None if no address needs them."""
+    data_dir: Annotated[Path, Setting(settings.path)]
+    socket: Annotated[Path, Setting(settings.socket_path)]
+    socket_group: Annotated[str | None, Setting(settings.group, display=_display_group)] = None
+    election_timeout_ms: Annotated[
+        tuple[int, int], Setting(settings.election_timeout, display=_display_range, is_shared=True)
+    ] = (1000, 2000)
+    heartbeat_interval_ms: Annotated[int, Setting(duration(1, 60_000, "ms"), is_shared=True)] = 100
+    check_interval_ms: Annotated[int, Setting(duration(100, 86_400_000, "ms"))] = 10_000
+    priority: Annotated[int, Setting(count(0, 100))] = 1
+    log: Annotated[str, Setting(settings.log_levels)] = "info"
     limits: Limits = Limits()
     etcd: Etcd = Etcd()
     metrics: Metrics = Metrics()
-    early_entry_bytes: int = _EARLY_ENTRY_BYTES
-    """The limit that replaces limits.entry_bytes while a member may run release 0.1.0."""
     source: Path
     """The path of the configuration file."""
     warnings: tuple[str, ...] = ()
@@ -95,6 +121,16 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def peers_ca(self) -> Path | None:
         return None if self.tls is None or self.own_keys else self.tls.ca_file
+
+
+TABLES: Tables = {
+    "": settings.table_of(Config),
+    "members": {},  # Its keys are the names of nodes.
+    "limits": settings.table_of(Limits),
+    "tls": dict.fromkeys(TlsFiles.__struct_fields__, Setting(settings.path)),
+    "etcd": settings.table_of(Etcd),
+    "metrics": settings.table_of(Metrics),
+}
 
 
 def load(path: Path) -> Config:
@@ -122,7 +158,6 @@ def cluster_id(config: Config) -> bytes:
     return hashlib.sha256("\n".join([config.cluster, *members]).encode()).digest()[:16]
 
 
-_TABLES = ("members", "tls", "limits", "etcd", "metrics")
 _FITS = (  # the smaller limit, what must be added to it, the larger limit, why
     ("entry_bytes", ENTRY_OVERHEAD_BYTES, "segment_bytes", "an entry must fit into a segment"),
     ("entry_bytes", ENTRY_OVERHEAD_BYTES, "uncommitted_bytes", "large entries would be rejected"),
@@ -147,14 +182,14 @@ class _Reading:
     def config(self, top: dict[str, Any] | None = None) -> Config:
         top = top or self._decode(self._content())
         declared = top.pop("members", None)
-        limited = top.pop("limits", {})
-        tls = top.pop("tls", None)
-        etcd = self._etcd(top.pop("etcd", {}))
-        metrics = self._metrics(top.pop("metrics", {}))
+        limited = self._table("limits", top.pop("limits", {}))
+        tls = self._table("tls", top.pop("tls")) if "tls" in top else None
+        etcd = self._etcd(self._table("etcd", top.pop("etcd", {})))
+        metrics = self._parse("metrics", self._table("metrics", top.pop("metrics", {})))
         if top.pop("state_trace", None):
             self._warn("state_trace", "has no effect, because raftd writes no traces; remove it")
         top.setdefault("name", self._source.stem)
-        values = self._checked("", top, settings.SETTINGS, _defaults(Config))
+        values = self._parse("", top)
         members = self._members(declared, joins=values.get("join") is not None)
         limits = self._limits(limited)
         self._check_times(values)
@@ -172,10 +207,7 @@ class _Reading:
             members=members,
             limits=Limits(**limits),
             etcd=etcd,
-            metrics=metrics,
-            early_entry_bytes=limits["entry_bytes"]
-            if "entry_bytes" in limited
-            else _EARLY_ENTRY_BYTES,
+            metrics=Metrics(**metrics),
             source=self._source,
             warnings=tuple(self._warnings),
         )
@@ -209,30 +241,22 @@ class _Reading:
         except ValueError as error:
             raise self._unusable(str(error)) from None
 
-    def _checked(
-        self,
-        prefix: str,
-        table: Mapping[str, object],
-        checks: Mapping[str, settings.Check],
-        defaults: Mapping[str, Any],
-    ) -> dict[str, Any]:
-        values = dict(defaults)
-        for key, value in table.items():
-            if key not in checks:
-                self._problem(prefix + key, _unknown(key, checks))
-                continue
-            try:
-                values[key] = checks[key](value)
-            except InvalidSetting as wrong:
-                self._problem(prefix + key, str(wrong))
-                values.pop(key, None)
-        return values
+    def _table(self, header: str, value: object) -> dict[str, Any]:
+        """Return the contents of a table. Report any other value, and treat it as empty."""
+        if isinstance(value, dict):
+            return value
+        self._problem(header, f"is not a table; write [{header}] on a line of its own")
+        return {}
 
-    def _limits(self, table: object) -> dict[str, Any]:
-        if not isinstance(table, dict):
-            self._problem("limits", "is not a table; write [limits] on a line of its own")
-            return {}
-        limits = self._checked("limits.", table, settings.LIMITS, _defaults(Limits))
+    def _parse(self, header: str, table: Mapping[str, object]) -> dict[str, Any]:
+        """Return a table's valid values and the defaults of omitted ones, and report the others."""
+        parsed = setting_table.parse(TABLES, header, table)
+        for key, error in parsed.errors.items():
+            self._problem(f"{header}.{key}" if header else key, str(error))
+        return parsed.values
+
+    def _limits(self, table: Mapping[str, object]) -> dict[str, Any]:
+        limits = self._parse("limits", table)
         if "log_memory_bytes" not in table and "append_bytes" in limits:
             limits["log_memory_bytes"] = max(limits["log_memory_bytes"], limits["append_bytes"])
         for small, extra, large, why in _FITS:
@@ -265,39 +289,30 @@ class _Reading:
                 f"or less, or raise snapshot_log_bytes to {tail * 2} or more",
             )
 
-    def _tls(self, name: str, table: object, urls: list[str | None]) -> TlsFiles | None:
+    def _tls(
+        self, name: str, table: Mapping[str, object] | None, urls: list[str | None]
+    ) -> TlsFiles | None:
         """Return the TLS files if there is a [tls] table or an encrypted address."""
         if table is None:
             if not any(url and address.parse(url).is_encrypted for url in urls):
                 return None
             table = {}
-        if not isinstance(table, dict):
-            self._problem("tls", "is not a table; write [tls] on a line of its own")
-            return None
         place = self._source.parent / "tls"
         usual = {
             "ca_file": place / "ca.pem",
             "cert_file": place / f"{name}.pem",
             "key_file": place / f"{name}.key",
         }
-        files = self._checked("tls.", table, settings.TLS, usual)
-        return TlsFiles(**files) if files.keys() == usual.keys() else None
+        return TlsFiles(**usual | self._parse("tls", table))
 
-    def _etcd(self, table: object) -> Etcd:
-        if not isinstance(table, dict):
-            self._problem("etcd", "is not a table; write [etcd] on a line of its own")
-            return Etcd()
-        values = self._checked("etcd.", table, ETCD, {})
-        if values.keys() == table.keys():
-            for key, text in Etcd(**values).problems():
+    def _etcd(self, table: Mapping[str, object]) -> Etcd:
+        values = self._parse("etcd", table)
+        etcd = Etcd(**values)
+        is_each_valid = table.keys() <= values.keys()
+        if is_each_valid:
+            for key, text in etcd.problems():
                 self._problem(f"etcd.{key}", text)
-        return Etcd(**values)
-
-    def _metrics(self, table: object) -> Metrics:
-        if not isinstance(table, dict):
-            self._problem("metrics", "is not a table; write [metrics] on a line of its own")
-            return Metrics()
-        return Metrics(**self._checked("metrics.", table, METRICS, {}))
+        return etcd
 
     def _members(self, table: object, *, joins: bool) -> dict[str, str]:
         if not isinstance(table, dict) or not table:
@@ -311,8 +326,7 @@ class _Reading:
                 member = settings.name(key)
                 url = "" if value == "" and alone else settings.dialable_url(value)
             except InvalidSetting as wrong:
-                is_setting = key in settings.SETTINGS | settings.LIMITS | ETCD
-                text = _unknown(key, {}) if is_setting else str(wrong)
+                text = str(setting_table.misplaced(TABLES, key) or wrong)
                 if isinstance(value, dict):
                     text = 'is a table; quote a name that contains a dot, as in "node.1" = ...'
                 self._problem(f"members.{key}", text)
@@ -421,25 +435,3 @@ class _Reading:
             f"not listening on {url}, because it is not encrypted; before `raftctl members add`, "
             "use tls+tcp://, or set allow_plaintext = true",
         )
-
-
-def _defaults(struct: type[Config | Limits]) -> dict[str, Any]:
-    known = settings.SETTINGS.keys() | settings.LIMITS.keys()
-    return {
-        field.name: field.default
-        for field in msgspec.structs.fields(struct)
-        if field.name in known and field.default is not msgspec.NODEFAULT
-    }
-
-
-def _unknown(key: str, known: Mapping[str, object]) -> str:
-    """Return the error message for an unexpected `key` in a table whose keys are `known`."""
-    for name, table in (("limits", settings.LIMITS), ("tls", settings.TLS)):
-        if key in table:
-            return f"belongs in the table [{name}]; move it there"
-    if key in settings.SETTINGS:
-        return "does not belong in a table; move it above the first table header"
-    if key in ETCD:
-        return "belongs in the table [etcd]; move it there"
-    near = difflib.get_close_matches(key, [*known, *_TABLES], n=1)
-    return f"unknown setting; did you mean {near[0]}?" if near else "unknown setting; remove it"

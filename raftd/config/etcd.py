@@ -1,54 +1,43 @@
-"""The table [etcd] of the configuration: `CHECKS` for its settings, and `Etcd` for their values."""
+"""The table [etcd] of the configuration: `Etcd` declares its settings."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Annotated
 
 import msgspec
 
-from raftd.config import settings
+from raftd.config.settings import comma_separated, path
 from raftd.config.urls import Url, urls
+from raftd.setting_table import InvalidSetting, Setting, count, flag, show
 
 
 def _version(value: object) -> str:
     """Validate an etcd version number. Raises InvalidSetting."""
     if not isinstance(value, str) or not re.fullmatch(r"3(\.(0|[1-9][0-9]{0,3})){2}", value):
-        raise settings.InvalidSetting(
-            f'{settings.show(value)} is not an etcd 3 version; use three numbers, as in "3.5.30"'
+        raise InvalidSetting(
+            f"{show(value)} is not an etcd 3 version", 'use three numbers, as in "3.5.30"'
         )
     return value
-
-
-_SWITCH = settings.SETTINGS["allow_plaintext"]
-CHECKS: dict[str, settings.Check] = {
-    "listen": urls,
-    "advertise": urls,
-    "allow_plaintext": _SWITCH,
-    "plaintext_needs_login": _SWITCH,
-    "allow_no_certificate": _SWITCH,
-    **settings.TLS,
-    "connections": settings.LIMITS["connections"],
-    "version": _version,
-}
 
 
 class Etcd(msgspec.Struct, frozen=True):
     """The settings of the etcd port, which is disabled if `listen` is empty."""
 
-    listen: tuple[Url, ...] = ()
-    advertise: tuple[Url, ...] = ()
-    allow_plaintext: bool = False
-    ca_file: Path | None = None
-    cert_file: Path | None = None
-    key_file: Path | None = None
-    connections: int = 1024
-    version: str = "3.5.30"
+    listen: Annotated[tuple[Url, ...], Setting(urls, display=comma_separated)] = ()
+    advertise: Annotated[tuple[Url, ...], Setting(urls, display=comma_separated)] = ()
+    allow_plaintext: Annotated[bool, Setting(flag)] = False
+    ca_file: Annotated[Path | None, Setting(path)] = None
+    cert_file: Annotated[Path | None, Setting(path)] = None
+    key_file: Annotated[Path | None, Setting(path)] = None
+    connections: Annotated[int, Setting(count(1, 65_536))] = 1024
+    version: Annotated[str, Setting(_version)] = "3.5.30"
     """The version that the port reports. Clients select features by it, and kubeadm requires a
     minimum."""
-    plaintext_needs_login: bool = False
-    allow_no_certificate: bool = False
+    plaintext_needs_login: Annotated[bool, Setting(flag)] = False
+    allow_no_certificate: Annotated[bool, Setting(flag)] = False
 
     @property
     def is_encrypted(self) -> bool:
@@ -71,11 +60,3 @@ class Etcd(msgspec.Struct, frozen=True):
         for key, other in (("cert_file", "key_file"), ("key_file", "cert_file")):
             if getattr(self, other) and not getattr(self, key):
                 yield key, f"is required with {other}; omit both to use a generated certificate"
-
-    def rows(self) -> Iterator[tuple[str, object]]:
-        """Yield the settings that `raftd check-config` prints."""
-        if self.listen:
-            for key, value in msgspec.structs.asdict(self).items():
-                if value:
-                    is_list = isinstance(value, tuple)
-                    yield f"etcd.{key}", ", ".join(map(str, value)) if is_list else value

@@ -1,19 +1,16 @@
-"""The table [metrics] of the configuration: `CHECKS` for its settings, `Metrics` for the values."""
+"""The table [metrics] of the configuration: `Metrics` declares its settings."""
 
 from __future__ import annotations
 
+from typing import Annotated
+
 import msgspec
 
-from raftd.config.settings import Check, InvalidSetting, show
+from raftd.config.settings import comma_separated
 from raftd.config.urls import Url, urls
+from raftd.setting_table import InvalidSetting, Setting, show
 
 _EXAMPLE = 'use "HOST:PORT", as in "127.0.0.1:9723" or "0.0.0.0:9723", or a list of these'
-
-
-class Metrics(msgspec.Struct, frozen=True):
-    """The settings of the metrics port, which is disabled if `listen` is empty."""
-
-    listen: tuple[Url, ...] = ()
 
 
 def _listen(value: object) -> tuple[Url, ...]:
@@ -25,16 +22,19 @@ def _listen(value: object) -> tuple[Url, ...]:
     else:
         given = [value]
     if not all(isinstance(each, str) for each in given):
-        raise InvalidSetting(f"{show(value)} is not an address; {_EXAMPLE}")
+        raise InvalidSetting(f"{show(value)} is not an address", _EXAMPLE)
     try:
         found = urls([each if "://" in each else f"http://{each}" for each in map(str, given)])
     except InvalidSetting as error:
-        raise InvalidSetting(f"{str(error).rpartition(';')[0]}; {_EXAMPLE}") from None
+        raise InvalidSetting(error.problem, _EXAMPLE) from None
     if any(url.is_encrypted for url in found):
         raise InvalidSetting(
-            "this port does not support TLS; use http://, or `raftctl metrics --file`"
+            "this port does not support TLS", "use http://, or `raftctl metrics --file`"
         )
     return found
 
 
-CHECKS: dict[str, Check] = {"listen": _listen}
+class Metrics(msgspec.Struct, frozen=True):
+    """The settings of the metrics port, which is disabled if `listen` is empty."""
+
+    listen: Annotated[tuple[Url, ...], Setting(_listen, display=comma_separated)] = ()

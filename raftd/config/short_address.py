@@ -5,6 +5,7 @@ from __future__ import annotations
 import ipaddress
 
 from raftd.config import settings
+from raftd.setting_table import InvalidSetting
 from raftd.wire import address
 
 DEFAULT_PORT = 7001
@@ -39,5 +40,5 @@ def split(place: str) -> tuple[str, int | None]:
     if not colon or rest.endswith("]"):
         return rest, None
     if not (port.isascii() and port.isdigit() and len(port) <= 5):
-        raise settings.InvalidSetting("the port is not a number from 1 to 65535")
+        raise InvalidSetting("the port is not a number from 1 to 65535")
     return host, int(port)

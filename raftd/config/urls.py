@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftd.config.settings import InvalidSetting, show
+from raftd.setting_table import InvalidSetting, show
 from raftd.wire import address
 from raftd.wire.address import Address, AddressError
 
@@ -19,11 +19,11 @@ def parse_url(text: object) -> Url:
     """Parse an http:// or https:// URL. Raises InvalidSetting."""
     scheme, _, rest = text.strip().partition("://") if isinstance(text, str) else ("", "", "")
     if scheme.lower() not in {"http", "https"}:
-        raise InvalidSetting(f"{show(text)} is not a URL; {_EXAMPLE}")
+        raise InvalidSetting(f"{show(text)} is not a URL", _EXAMPLE)
     try:
         found = address.parse(f"tcp://{rest.removesuffix('/')}")
     except AddressError as error:
-        raise InvalidSetting(f"{show(text)}: {str(error).partition(';')[0]}; {_EXAMPLE}") from None
+        raise InvalidSetting(f"{show(text)}: {str(error).partition(';')[0]}", _EXAMPLE) from None
     return Url(found.host, found.port, scheme.lower() == "https")
 
 
@@ -33,5 +33,5 @@ def urls(value: object) -> tuple[Url, ...]:
         value = value.split(",") if value else []
     found = tuple(map(parse_url, value if isinstance(value, list) else [value]))
     if len({(url.host, url.port) for url in found}) < len(found):
-        raise InvalidSetting("an address is given twice; give each URL its own port")
+        raise InvalidSetting("an address is given twice", "give each URL its own port")
     return found

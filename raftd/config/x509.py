@@ -5,6 +5,7 @@ Nothing here checks a signature. Each parser raises ValueError for malformed inp
 
 from __future__ import annotations
 
+import ctypes
 import math
 import os
 import ssl
@@ -25,6 +26,8 @@ _UTC_TIME = 0x17
 _GENERALIZED_TIME = 0x18
 _SEQUENCE = 0x30
 _VERSION = 0xA0
+
+_MFD_CLOEXEC = 1
 
 NO_CHECK_TIME = 0x200000
 """OpenSSL's X509_V_FLAG_NO_CHECK_TIME, for which Python has no name."""
@@ -208,12 +211,8 @@ def as_file(text: str) -> Iterator[str]:
 
 def _memory_file() -> int:
     """Create an in-memory file and return its descriptor. Raises OSError."""
-    if hasattr(os, "memfd_create"):
-        return os.memfd_create("pem")
-    # This Python was built against an old C library. The one with which it runs has the function.
-    import ctypes  # noqa: PLC0415 - only then
-
-    descriptor: int = ctypes.CDLL(None, use_errno=True).memfd_create(b"pem", 1)  # MFD_CLOEXEC
+    # Python lacks os.memfd_create if it was built for an old C library, as conda-forge's is.
+    descriptor: int = ctypes.CDLL(None, use_errno=True).memfd_create(b"pem", _MFD_CLOEXEC)
     if descriptor < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
     return descriptor

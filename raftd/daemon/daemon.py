@@ -306,11 +306,11 @@ def _settings(config: Config) -> NodeSettings:
         limits.snapshot_log_bytes,
         limits.log_tail_bytes,
         config.check_interval_ms / 1000,
-        early_entry_bytes=config.early_entry_bytes,
         history_bytes=limits.history_bytes,
         history_age=limits.history_days * 86_400.0,
         priority=config.priority,
         listens=bool(config.listen),
+        shared=shared.of_config(config),
     )
 
 

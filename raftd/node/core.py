@@ -13,6 +13,7 @@ import msgspec
 import trio
 from trio.lowlevel import ParkingLot
 
+from raftd.config.shared import Values, of_config
 from raftd.node.algorithm import Algorithm
 from raftd.node.clock import Clock
 from raftd.node.health import Health
@@ -44,6 +45,8 @@ class NodeSettings(msgspec.Struct, frozen=True):
     """The leadership priority. A node with priority 0 becomes the leader only as a last resort."""
     listens: bool = True
     """Whether other nodes can connect to this one."""
+    shared: Values = msgspec.field(default_factory=of_config)
+    """The settings that all members need to agree on, with the names and units of the file."""
     early_entry_bytes: int = 1 << 20
     """Limits `entry_bytes` before feature level 2."""
 

@@ -15,6 +15,7 @@ from raftd.config import authority, credentials, places, say, settings
 from raftd.config.authority import AUTHORITY_DAYS, NODE_DAYS
 from raftd.config.config import ConfigError, load
 from raftd.exit_status import ExitStatus
+from raftd.setting_table import InvalidSetting
 from raftd.setup import earlier_authority, hosts
 from raftd.setup.failures import exit_statuses
 from raftd.wire import address
@@ -85,7 +86,7 @@ def _validate_name(name: str) -> None:
     """Raise click.UsageError unless `name` is valid for a node and for a certificate."""
     try:
         settings.name(name)
-    except settings.InvalidSetting as wrong:
+    except InvalidSetting as wrong:
         raise click.UsageError(str(wrong)) from None
     if not credentials.is_certifiable(name):
         raise click.UsageError(f"{name!r} cannot be used in a certificate; choose another name")

@@ -22,6 +22,7 @@ from raftd import quantities
 from raftd.config import say, settings, toml_text
 from raftd.config.check_config import load_or_exit
 from raftd.config.config import Config
+from raftd.setting_table import InvalidSetting
 from raftd.setup.certificates import certificates
 from raftd.setup.supervisor import Child, supervise
 from raftd.wire import address
@@ -127,7 +128,7 @@ def _usable(directory: Path) -> Path:
     directory = Path(os.path.abspath(directory))  # noqa: PTH100 - keeps symlinks
     try:
         settings.socket_path(str(directory / f"node{MAX_NODES}" / SOCKET))
-    except settings.InvalidSetting as wrong:
+    except InvalidSetting as wrong:
         raise click.BadParameter(
             f"the path is too long for the nodes' sockets: {wrong}", param_hint="--data-dir"
         ) from None

@@ -10,6 +10,7 @@ import click
 
 from raftd.config import settings
 from raftd.config.short_address import DEFAULT_PORT, split
+from raftd.setting_table import InvalidSetting
 from raftd.wire import address
 
 USE_FIRST_HOST = "run this on the first host in the list, and `raftd join` on the others"
@@ -44,7 +45,7 @@ def members(given: Sequence[str], *, encrypted: bool) -> dict[str, str]:
             used[host] = port
             scheme = "tls+tcp" if encrypted or place.startswith("tls+") else "tcp"
             url = settings.dialable_url(f"{scheme}://{host}:{port}")
-        except settings.InvalidSetting as wrong:
+        except InvalidSetting as wrong:
             raise click.UsageError(f"{word!r}: {wrong}") from None
         if name in found or url in found.values():
             twice = name if name in found else url

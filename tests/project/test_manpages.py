@@ -14,7 +14,7 @@ import pytest
 
 from raftctl.cli import root as raftctl
 from raftd.cli import cli as raftd
-from raftd.config.settings import LIMITS, SETTINGS
+from raftd.config.config import TABLES
 from raftd.exit_status import ExitStatus
 from raftd.ha.base.exit_codes import MEANINGS
 from raftd.ha.local import settings as unit_settings
@@ -80,8 +80,10 @@ def test_the_page_groups_the_commands_as_the_help_does(pages: Path) -> None:
 @pytest.mark.system
 def test_the_pages_have_each_setting(pages: Path) -> None:
     shown = text(pages, "raftd.toml.5")
-    for key in (*SETTINGS, *(f"limits.{key}" for key in LIMITS)):
-        assert re.search(rf"^\.B {key} = \S", shown, re.MULTILINE), key
+    for header, table in TABLES.items():
+        for key in table:
+            name = f"{header}.{key}" if header else key
+            assert re.search(rf"^\.B {name} = \S", shown, re.MULTILINE), name
 
 
 def test_the_pages_have_each_exit_status(pages: Path) -> None:
@@ -145,4 +147,4 @@ def test_text_is_escaped_for_roff(pages: Path) -> None:
 
 def test_the_page_of_a_units_file_has_each_setting(pages: Path) -> None:
     listed = re.findall(r"^\.TP\n\.B (\w+)$", text(pages, "raftd-unit.toml.5"), re.MULTILINE)
-    assert sorted(listed) == sorted({*unit_settings.NAMES, *unit_settings.CHECK_NAMES})
+    assert sorted(listed) == sorted(unit_settings.ALL)

@@ -8,8 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftd.config.settings import LIMITS, SETTINGS, InvalidSetting
+from raftd.config.config import TABLES
 from raftd.quantities import duration_s, size_bytes
+from raftd.setting_table import InvalidSetting
 
 AS_SYSTEMD = {
     "90": 90,
@@ -72,10 +73,11 @@ def test_any_text_is_read_or_refused(text):
 
 
 def test_settings_take_units():
-    assert LIMITS["history_bytes"]("64MiB") == 64 << 20
-    assert [LIMITS["history_days"](each) for each in ("2w", "14", 14)] == [14, 14, 14]
-    assert SETTINGS["election_timeout_ms"](["700", "1.1s"]) == (700, 1100)
+    limits = TABLES["limits"]
+    assert limits["history_bytes"].check("64MiB") == 64 << 20
+    assert [limits["history_days"].check(each) for each in ("2w", "14", 14)] == [14, 14, 14]
+    assert TABLES[""]["election_timeout_ms"].check(["700", "1.1s"]) == (700, 1100)
     with pytest.raises(InvalidSetting, match=r"'36h' is 1\.5 days; use a whole number"):
-        LIMITS["history_days"]("36h")
+        limits["history_days"].check("36h")
     with pytest.raises(InvalidSetting, match="'1GiB' is out of range"):
-        LIMITS["entry_bytes"]("1GiB")
+        limits["entry_bytes"].check("1GiB")

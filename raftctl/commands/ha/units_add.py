@@ -19,7 +19,9 @@ from raftctl.parsing.completion import (
 )
 from raftctl.parsing.options import Command, pass_session
 from raftd.ha.cluster.session import fetch_status
+from raftd.ha.local import settings
 from raftd.ha.provision import existing, own_files, request
+from raftd.setting_table import Option
 
 _WITHOUT_SETTING = (
     "accept",
@@ -30,7 +32,7 @@ _WITHOUT_SETTING = (
     "no_preflight",
     "no_notify",
 )
-"""The options of `set` that change something, and are not in `request.OPTIONS`."""
+"""The options of `set` that change something, and are not in `settings.OPTIONS`."""
 _EXAMPLES = """
 raftctl units add 192.0.2.10/24 --check http://localhost/
 raftctl units add nginx --address 192.0.2.10/24 --ttl 3s
@@ -45,6 +47,16 @@ raftctl units set nginx --remove-address 192.0.2.10
 raftctl units set postgresql --check-grace 10min
 raftctl units set nginx --no-check --ttl default
 """
+
+
+def _setting_option(key: str, option: Option) -> Callable[..., Any]:
+    """Return the option for a setting. Its parameter is named `key`, and is None if omitted."""
+    if option.metavar is not None:
+        return click.option(option.name, key, metavar=option.metavar, help=option.help)
+    negation = f"--no-{option.name.removeprefix('--')}"
+    return click.option(f"{option.name}/{negation}", key, default=None, help=option.help)
+
+
 _OPTIONS = (
     click.option(
         "--address",
@@ -65,45 +77,7 @@ _OPTIONS = (
         shell_complete=complete_disks,
         help="Mount this replicated disk before UNIT starts. Can be repeated.",
     ),
-    click.option("--check", "http", metavar="URL", help="Check the health with an HTTP request."),
-    click.option(
-        "--check-tcp", "tcp", metavar="[HOST:]PORT", help="Check that a TCP port is open."
-    ),
-    click.option(
-        "--check-command", "command", metavar="COMMAND", help="Check with a shell command."
-    ),
-    click.option(
-        "--check-grace", "grace", metavar="TIME", help="Allow a start this long to pass the check."
-    ),
-    click.option(
-        "--preflight",
-        metavar="COMMAND",
-        help="Test each standby with a shell command, which must work without the set's disks and"
-        " addresses. A failure is only a warning.",
-    ),
-    click.option(
-        "--exclusive/--no-exclusive",
-        default=None,
-        help="Use only the one host on which the check passes, such as a database primary.",
-    ),
-    click.option(
-        "--ttl",
-        metavar="TIME",
-        help="Set the TTL, and thus the failover time (default: 15s, or 2.4s for addresses).",
-    ),
-    click.option(
-        "--stop-time", metavar="TIME", help="Allow an emergency stop this long (default: 4s)."
-    ),
-    click.option(
-        "--fence/--no-fence",
-        default=None,
-        help="Let a watchdog reset the host if the set cannot stop in time.",
-    ),
-    click.option(
-        "--notify",
-        metavar="COMMAND",
-        help="Run a shell command after the set has started or stopped.",
-    ),
+    *(_setting_option(key, option) for key, option in settings.OPTIONS.items()),
     accept_option,
     click.option(
         "--force",
@@ -187,7 +161,7 @@ def set_(session: CommandSession, /, unit: str, **given: Any) -> None:
     """
     is_named = any(given[option] for option in _WITHOUT_SETTING)
     added = request.address_units(given["address"], given["interface"])
-    if not is_named and all(given[each] is None for each in request.OPTIONS):
+    if not is_named and all(given[key] is None for key in settings.OPTIONS):
         raise click.UsageError("Specify what to change, as in --ttl 5s.")
     status = fetch_status(session)
     with own_files.locked():

@@ -1,5 +1,8 @@
 """Reads the settings of an elected unit from /etc/raftd/units/NAME.toml on this host.
 
+`TOP` and `CHECK` declare each setting once, for the parser, the options of `raftctl units add` and
+the files that it writes. A test compares them with docs/reference/unit-file.md.
+
 A running agent stores the errors of `load` in its report, and any user can read its status text.
 A check may contain a password, so no error quotes the check or a line of the file.
 """
@@ -10,54 +13,158 @@ import os
 import re
 from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
-from urllib.parse import urlsplit
+from urllib.parse import SplitResult, urlsplit
 
-from raftd import quantities, toml_file
+from raftd import setting_table, toml_file
 from raftd.client.leases import MAX_TTL_S, MIN_TTL_S, SESSION_TTL_S
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.margins import ADDRESS_TTL_S, Margins
 from raftd.ha.systemd.unit import ip_of
+from raftd.setting_table import InvalidSetting, Option, Setting, Table, count, flag, seconds, show
 
 DIRECTORY = "/etc/raftd/units"
 GRACE_S = 30.0
 KINDS = ("command", "tcp", "http")
 """The kinds of health checks. Each is also the name of the setting that has the check's target."""
-NAMES = (
-    "ttl",
-    "stop_time",
-    "fence",
-    "max_crashes",
-    "crash_window",
-    "notify",
-    "notify_timeout",
-    "preflight",
-)
-CHECK_NAMES = (
-    *KINDS,
-    "interval",
-    "timeout",
-    "failures",
-    "successes",
-    "grace",
-    "standby",
-    "verify",
-    "exclusive",
-    "required",
-)
-_EXAMPLES = {
-    "command": "pg_isready -q",
-    "tcp": "localhost:80",
-    "http": "http://localhost/",
-    "notify": "/usr/local/bin/on-failover",
-    "preflight": "nginx -t",
-}
 _FENCED_TTL_S = 30.0
 _MIN_FENCED_TTL_S = 25.0
 _DAY_S = 86_400
-_MAX_CRASHES = 100
 _QUOTABLE = r"[\w.,+-]*|[\d.,]+ \w+"
 """A single word or number, or a number with a unit such as "5 min"."""
+_INVALID = "the value is invalid"
+
+
+def _command(value: object) -> str:
+    """Check for a shell command."""
+    command = _stripped(value)
+    if not command:
+        raise InvalidSetting(_INVALID, "use a shell command in quotes")
+    return command
+
+
+def _tcp(value: object) -> str:
+    """Check for HOST:PORT. A bare port means localhost."""
+    if isinstance(value, int | str) and str(value).isdecimal():
+        value = f"localhost:{value}"
+    address = _stripped(value)
+    url = _split_url(f"//{address}")
+    if url is None or not url.port or url.path:
+        raise _invalid_address(address, "localhost:80")
+    return address
+
+
+def _http(value: object) -> str:
+    """Check for an HTTP or HTTPS URL."""
+    address = _stripped(value)
+    url = _split_url(address)
+    if url is None or url.scheme not in {"http", "https"}:
+        raise _invalid_address(address, "http://localhost/")
+    return address
+
+
+def _stripped(value: object) -> str:
+    """Return a string without surrounding whitespace, or nothing if no program could receive it."""
+    return value.strip() if isinstance(value, str) and "\0" not in value else ""
+
+
+def _split_url(text: str) -> SplitResult | None:
+    """Parse a URL. It must have a host, no user name, and only visible ASCII characters."""
+    try:
+        url = urlsplit(text)
+        _ = url.port  # This raises ValueError for an invalid port.
+    except ValueError:
+        return None
+    is_visible_ascii = all("!" <= character <= "~" for character in text)
+    return url if url.hostname and not url.username and is_visible_ascii else None
+
+
+def _invalid_address(address: str, example: str) -> InvalidSetting:
+    advice = f'use a value such as "{example}"'
+    if "@" in address:
+        advice += ", without credentials: use a command to send them"
+    return InvalidSetting(_INVALID, advice)
+
+
+TOP: Table = {
+    "ttl": Setting(
+        seconds(MIN_TTL_S, MAX_TTL_S),
+        option=Option(
+            "--ttl",
+            "TIME",
+            "Set the TTL, and thus the failover time (default: 15s, or 2.4s for addresses).",
+        ),
+    ),
+    "stop_time": Setting(
+        seconds(0, MAX_TTL_S),
+        option=Option("--stop-time", "TIME", "Allow an emergency stop this long (default: 4s)."),
+    ),
+    "fence": Setting(
+        flag,
+        default=False,
+        option=Option(
+            "--fence", None, "Let a watchdog reset the host if the set cannot stop in time."
+        ),
+    ),
+    "max_crashes": Setting(count(0, 100), default=3),
+    "crash_window": Setting(seconds(5, _DAY_S), default=300.0),
+    "notify": Setting(
+        _command,
+        default="",
+        option=Option(
+            "--notify", "COMMAND", "Run a shell command after the set has started or stopped."
+        ),
+    ),
+    "notify_timeout": Setting(seconds(0.1, 300), default=30.0),
+    "preflight": Setting(
+        _command,
+        default="",
+        option=Option(
+            "--preflight",
+            "COMMAND",
+            "Test each standby with a shell command, which must work without the set's disks and"
+            " addresses. A failure is only a warning.",
+        ),
+    ),
+}
+"""The settings above the line [check], in the order in which raftctl writes them."""
+CHECK: Table = {
+    "http": Setting(
+        _http, option=Option("--check", "URL", "Check the health with an HTTP request.")
+    ),
+    "tcp": Setting(
+        _tcp, option=Option("--check-tcp", "[HOST:]PORT", "Check that a TCP port is open.")
+    ),
+    "command": Setting(
+        _command, option=Option("--check-command", "COMMAND", "Check with a shell command.")
+    ),
+    "interval": Setting(seconds(0.1, _DAY_S), default=2.0),
+    "timeout": Setting(seconds(0.1, _DAY_S), default=2.0),
+    "failures": Setting(count(1), default=3),
+    "successes": Setting(count(1), default=1),
+    "grace": Setting(
+        seconds(0, _DAY_S),
+        default=GRACE_S,
+        option=Option("--check-grace", "TIME", "Allow a start this long to pass the check."),
+    ),
+    "standby": Setting(flag),
+    "verify": Setting(flag, default=True),
+    "exclusive": Setting(
+        flag,
+        default=False,
+        option=Option(
+            "--exclusive",
+            None,
+            "Use only the one host on which the check passes, such as a database primary.",
+        ),
+    ),
+    "required": Setting(flag, default=True),
+}
+"""The settings below the line [check]."""
+ALL: Table = {**TOP, **CHECK}
+OPTIONS = {name: setting.option for name, setting in ALL.items() if setting.option}
+NAMES = tuple(TOP)
+CHECK_NAMES = tuple(CHECK)
 
 
 class CheckSettings(NamedTuple):
@@ -65,16 +172,16 @@ class CheckSettings(NamedTuple):
 
     kind: str
     target: str
-    interval_s: float = 2.0
-    timeout_s: float = 2.0
-    failures: int = 3
-    grace_s: float = GRACE_S
+    interval_s: float = CHECK["interval"].default
+    timeout_s: float = CHECK["timeout"].default
+    failures: int = CHECK["failures"].default
+    grace_s: float = CHECK["grace"].default
     standby: bool | None = None
-    verify: bool = True
-    exclusive: bool = False
+    verify: bool = CHECK["verify"].default
+    exclusive: bool = CHECK["exclusive"].default
     """The check passes on only one host, so its failure on a standby is not a fault."""
-    successes: int = 1
-    required: bool = True
+    successes: int = CHECK["successes"].default
+    required: bool = CHECK["required"].default
     """If false, a host on which the check fails runs the set when no other host can."""
 
     def runs_on_standbys(self, units: Collection[str]) -> bool:
@@ -94,8 +201,8 @@ class CheckSettings(NamedTuple):
 class CrashLimit(NamedTuple):
     """The set fails over after `max_crashes` within `window_s`. A limit of 0 means never."""
 
-    max_crashes: int = 3
-    window_s: float = 300.0
+    max_crashes: int = TOP["max_crashes"].default
+    window_s: float = TOP["crash_window"].default
 
 
 class Settings(NamedTuple):
@@ -108,7 +215,7 @@ class Settings(NamedTuple):
     """The file explicitly sets the default TTL of services, so it also applies to addresses."""
     notify: str = ""
     """The shell command to run after this host has started or stopped the set."""
-    notify_timeout_s: float = 30.0
+    notify_timeout_s: float = TOP["notify_timeout"].default
     pins_grace: bool = False
     """The file explicitly sets the default `grace`, so it is never extended."""
     preflight: str = ""
@@ -179,159 +286,94 @@ def read(name: str) -> dict[str, Any]:
     return table
 
 
-def from_table(table: Mapping[str, Any]) -> Settings:
-    """Validate the decoded contents of a settings file, and return them. Raises ValueError."""
-    _reject_unknown_names(table, (*NAMES, "check"), "")
-    default = Settings()
-    margins = _margins(table)
-    max_crashes = _count(table, "max_crashes", default.crashes.max_crashes, 0, _MAX_CRASHES)
-    crash_window_s = _seconds(table, "crash_window", default.crashes.window_s, 5, _DAY_S)
+def from_table(table: Mapping[str, Any], *, has_options: bool = False) -> Settings:
+    """Validate the decoded contents of a settings file, and return them. Raises ValueError.
+
+    If the user `has_options` instead of a file, errors identify the settings by their options."""
+    top = dict(table)
+    section = top.pop("check", None)
+    values = _parse("", top, has_options=has_options)
+    margins = _margins(values, has_options=has_options)
     check = None
     pins_grace = False
     if "check" in table:
-        check = _check_section(table["check"])
-        pins_grace = "grace" in table["check"] and check.grace_s == GRACE_S
-    notify = _target("notify", table["notify"]) if "notify" in table else ""
-    notify_timeout_s = _seconds(table, "notify_timeout", default.notify_timeout_s, 0.1, 300)
-    preflight = _target("preflight", table["preflight"]) if "preflight" in table else ""
+        check = _check_section(section, has_options=has_options)
+        pins_grace = "grace" in section and check.grace_s == GRACE_S
     return Settings(
         margins=margins,
         check=check,
-        crashes=CrashLimit(max_crashes, crash_window_s),
-        pins_ttl="ttl" in table and margins == default.margins,
+        crashes=CrashLimit(values["max_crashes"], values["crash_window"]),
+        pins_ttl="ttl" in table and margins == Margins(),
         pins_grace=pins_grace,
-        notify=notify,
-        notify_timeout_s=notify_timeout_s,
-        preflight=preflight,
+        notify=values["notify"],
+        notify_timeout_s=values["notify_timeout"],
+        preflight=values["preflight"],
     )
 
 
-def _margins(table: Mapping[str, Any]) -> Margins:
-    """Validate and return the settings `fence`, `ttl` and `stop_time`. Raises ValueError."""
-    fences = _flag(table, "fence", default=False)
-    default_ttl_s = _FENCED_TTL_S if fences else SESSION_TTL_S
-    ttl_s = _seconds(table, "ttl", default_ttl_s, MIN_TTL_S, MAX_TTL_S)
+def _margins(values: Mapping[str, Any], *, has_options: bool) -> Margins:
+    """Combine the settings `fence`, `ttl` and `stop_time`. Raises ValueError."""
+    ttl = _name("ttl", has_options=has_options)
+    fences = values["fence"]
+    ttl_s = values.get("ttl", _FENCED_TTL_S if fences else SESSION_TTL_S)
     if fences and ttl_s < _MIN_FENCED_TTL_S:
-        raise ValueError(f"with fence = true, ttl must be at least 25 seconds, not {ttl_s:g}")
-    stop_s = None
-    if "stop_time" in table:
-        stop_s = _seconds(table, "stop_time", 0, 0, MAX_TTL_S)
-    margins = Margins(ttl_s, stop_s, fences)
+        raise ValueError(f"with fencing, {ttl} must be at least 25 seconds, not {ttl_s:g}")
+    margins = Margins(ttl_s, values.get("stop_time"), fences)
     # A stop must begin `term_s` before the lease expires, so the lease must last longer than that.
     if margins.term_s >= margins.ttl_s:
-        raise ValueError(f"stop_time must be well below ttl, which is {margins.ttl_s:g} s")
+        stop_time = _name("stop_time", has_options=has_options)
+        raise ValueError(f"{stop_time} must be well below {ttl}, which is {margins.ttl_s:g} s")
     return margins
 
 
-def _check_section(table: object) -> CheckSettings:
+def _check_section(table: object, *, has_options: bool) -> CheckSettings:
     """Validate and return the section [check]. Raises ValueError."""
     if not isinstance(table, dict):
         raise ValueError("check must be a section: [check]")  # noqa: TRY004
-    misplaced = table.keys() & set(NAMES)
-    if misplaced:
-        raise ValueError(f"{min(misplaced)} must come before the line [check]")
-    _reject_unknown_names(table, CHECK_NAMES, " in [check]")
-    kinds = [kind for kind in KINDS if kind in table]
+    values = _parse("check", table, has_options=has_options)
+    kinds = [kind for kind in KINDS if kind in values]
     if len(kinds) != 1:
         raise ValueError("[check] needs exactly one of command, tcp and http")
-    kind = kinds[0]
-    default = CheckSettings(kind, _target(kind, table[kind]))
-    check = default._replace(
-        interval_s=_seconds(table, "interval", default.interval_s, 0.1, _DAY_S),
-        timeout_s=_seconds(table, "timeout", default.timeout_s, 0.1, _DAY_S),
-        failures=_count(table, "failures", default.failures, 1),
-        grace_s=_seconds(table, "grace", default.grace_s, 0, _DAY_S),
-        standby=_flag(table, "standby", default=False) if "standby" in table else None,
-        verify=_flag(table, "verify", default=default.verify),
-        exclusive=_flag(table, "exclusive", default=default.exclusive),
-        successes=_count(table, "successes", default.successes, 1),
-        required=_flag(table, "required", default=default.required),
-    )
-    if check.exclusive and not check.required:
+    if values["exclusive"] and not values["required"]:
         raise ValueError(
             "required = false would run the set on a host that exclusive = true rules out:"
             " remove one of them"
         )
-    return check
+    return CheckSettings(
+        kind=kinds[0],
+        target=values[kinds[0]],
+        interval_s=values["interval"],
+        timeout_s=values["timeout"],
+        failures=values["failures"],
+        grace_s=values["grace"],
+        standby=values.get("standby"),
+        verify=values["verify"],
+        exclusive=values["exclusive"],
+        successes=values["successes"],
+        required=values["required"],
+    )
 
 
-def _count(
-    table: Mapping[str, Any], key: str, default: int, low: int, high: int | None = None
-) -> int:
-    """Return a setting that is an integer from `low` to `high`, if given. Raises ValueError."""
-    value = table.get(key, default)
-    # isinstance would also accept true and false.
-    if type(value) is int and value >= low and (high is None or value <= high):
-        return value
-    limits = f"from {low}" if high is None else f"from {low} to {high}"
-    raise ValueError(f"{key} must be a whole number {limits}, not {_quoted(value)}")
+def _parse(header: str, table: Mapping[str, object], *, has_options: bool) -> dict[str, Any]:
+    """Return the values and defaults of one section. Raises ValueError for the first error, and
+    quotes no name or value that could be a misplaced URL or command."""
+    tables = {"": TOP, "check": CHECK}
+    parsed = setting_table.parse(tables, header, table)
+    if not parsed.errors:
+        return parsed.values
+    key, error = next(iter(parsed.errors.items()))
+    if key not in tables[header]:
+        shown_key = show(key if _is_quotable(key) else "...")
+        raise ValueError(f"{shown_key}: {error}")
+    problem = error.problem if _is_quotable(table[key]) else _INVALID
+    raise ValueError(f"{_name(key, has_options=has_options)}: {problem}; {error.advice}")
 
 
-def _flag(table: Mapping[str, Any], key: str, *, default: bool) -> bool:
-    """Return a setting that is true or false. Raises ValueError."""
-    value = table.get(key, default)
-    if not isinstance(value, bool):
-        raise ValueError(f"{key} must be true or false, not {_quoted(value)}")  # noqa: TRY004
-    return value
+def _name(key: str, *, has_options: bool) -> str:
+    """Return what the user has typed for a setting."""
+    return OPTIONS[key].name if has_options and key in OPTIONS else key
 
 
-def _target(kind: str, value: object) -> str:
-    """Return the command, address or URL in the setting `kind`, which is "notify", "preflight" or
-    one of KINDS. For "tcp", a bare port means localhost. Raises ValueError."""
-    if kind == "tcp" and str(value).isdecimal():
-        value = f"localhost:{value}"
-    text = ""
-    if isinstance(value, str) and "\0" not in value:
-        text = value.strip()
-    is_command = kind in {"command", "notify", "preflight"}
-    if text and (is_command or _is_address(kind, text)):
-        return text
-    advice = ", without credentials: use a command to send them" if "@" in text else ""
-    raise ValueError(f'{kind} must look like "{_EXAMPLES[kind]}"{advice}')
-
-
-def _is_address(kind: str, text: str) -> bool:
-    """Return whether `text` is HOST:PORT if `kind` is "tcp", and otherwise an HTTP or HTTPS URL. It
-    must have no user name, and only printable ASCII characters other than the space."""
-    try:
-        url = urlsplit(f"//{text}" if kind == "tcp" else text)
-        port = url.port  # This raises ValueError for an invalid port.
-    except ValueError:
-        return False
-    is_visible_ascii = all("!" <= character <= "~" for character in text)
-    if not url.hostname or url.username or not is_visible_ascii:
-        return False
-    if kind == "tcp":
-        return bool(port) and not url.path
-    return url.scheme in {"http", "https"}
-
-
-def _reject_unknown_names(table: Mapping[str, Any], names: Collection[str], where: str) -> None:
-    """Raise ValueError if the table has a key that is not in `names`. `where` identifies the
-    section in the message."""
-    unknown = table.keys() - set(names)
-    if unknown:
-        known = ", ".join(names)
-        raise ValueError(f"unknown setting {_quoted(min(unknown))}{where}: use one of {known}")
-
-
-def _quoted(value: object) -> str:
-    """Quote a name or a value for an error message, or return '...' if it could be a misplaced URL
-    or command, which may contain a password."""
-    return repr(value) if re.fullmatch(_QUOTABLE, str(value)) else "'...'"
-
-
-def _seconds(table: Mapping[str, Any], key: str, default: float, low: float, high: float) -> float:
-    """Return a duration from `low` to `high` seconds, rounded to milliseconds. The setting is a
-    number of seconds, or a text such as "90s". Raises ValueError."""
-    value = table.get(key, default)
-    try:
-        seconds = value if type(value) in {int, float} else quantities.duration_s(str(value))
-    except ValueError as error:
-        # The parser's message quotes the value, so it is used only if the value may be shown.
-        may_be_shown = _quoted(value) == repr(value)
-        reason = error if may_be_shown else "use a duration such as 90s or 1h30min"
-        raise ValueError(f"{key}: {reason}") from None
-    if not low <= seconds <= high:
-        raise ValueError(f"{key} must be from {low:g} to {high:g} seconds, not {value!r}")
-    return round(float(seconds), 3)
+def _is_quotable(value: object) -> bool:
+    text = value if isinstance(value, str) else show(value)
+    return re.fullmatch(_QUOTABLE, text) is not None

@@ -13,7 +13,7 @@ from raftd.ha.local import settings
 from raftd.ha.local.files import Files
 from raftd.ha.provision import directives, request
 from raftd.ha.provision.own_files import OwnFiles
-from raftd.ha.provision.request import OPTIONS, AddressParts, Request
+from raftd.ha.provision.request import AddressParts, Request
 from raftd.ha.systemd.unit import disk_of, elected_name, ip_of
 from raftd.ha.systemd.unit_set import Graph, SetUnit, is_replicated
 
@@ -143,9 +143,9 @@ def add_command(name: str, members: Sequence[SetUnit]) -> str:
                 words += ["--disk", disk]
     if not own.is_foreign(own.settings):
         for key, value in request.flat(present.table).items():
-            if key not in OPTIONS:  # The command derives this setting from the others.
+            if key not in settings.OPTIONS:  # The command derives this setting from the others.
                 continue
-            words.append(OPTIONS[key])
+            words.append(settings.OPTIONS[key].name)
             if value is not True:  # A flag such as --fence has no value.
                 words.append(str(value))
     return "raftctl units add " + " ".join(map(_quoted, words))

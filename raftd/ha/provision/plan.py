@@ -22,7 +22,7 @@ from raftd.ha.local.files import Files
 from raftd.ha.local.settings import Settings
 from raftd.ha.provision import dependencies, directives
 from raftd.ha.provision.own_files import OwnFiles, as_toml, refuse_foreign
-from raftd.ha.provision.request import OPTIONS, Request
+from raftd.ha.provision.request import Request
 from raftd.ha.systemd.unit import AGENT, DISK, TRIGGERS, check_loaded, ip_of
 from raftd.ha.systemd.unit_set import Graph, SetUnit, lock_names
 
@@ -266,7 +266,7 @@ def _future_table(request: Request, own: OwnFiles) -> Mapping[str, Any]:
     requested = _effective_values(request.table, units)
     for key in request.given:
         if in_file.get(key) != requested.get(key):
-            refuse_foreign(own.settings, f"does not match {OPTIONS[key]}")
+            refuse_foreign(own.settings, f"does not match {settings.OPTIONS[key].name}")
     return table
 
 

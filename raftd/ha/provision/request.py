@@ -8,32 +8,19 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple, NoReturn
 
-from raftd import quantities
 from raftd.ha.address.errors import AddressError
 from raftd.ha.address.name import Wanted, parse
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.disk.copy import Copy, load
 from raftd.ha.local import settings
+from raftd.ha.local.settings import OPTIONS
 from raftd.ha.systemd.unit import ADDRESS, elected_name, ip_of, unescaped
+from raftd.setting_table import InvalidSetting
 
 _MAX_NAME_LENGTH = 200
 """The names of the agent and its files are longer, and must not exceed 255 bytes."""
 _MAX_TEXT_LENGTH = 8000
-OPTIONS = {
-    "ttl": "--ttl",
-    "stop_time": "--stop-time",
-    "fence": "--fence",
-    "notify": "--notify",
-    "preflight": "--preflight",
-    "http": "--check",
-    "tcp": "--check-tcp",
-    "command": "--check-command",
-    "exclusive": "--exclusive",
-    "grace": "--check-grace",
-}
-"""The option for each setting."""
-_TIMES = ("ttl", "stop_time", "grace")
 _CLEARED_BY = {
     "notify": ("notify",),
     "preflight": ("preflight",),
@@ -135,13 +122,13 @@ def with_settings(request: Request, options: Mapping[str, Any]) -> Request:
     values.update(given)
     values = {key: value for key, value in values.items() if value is not False}
 
-    table = {key: values[key] for key in settings.NAMES if key in values}
+    table = {key: values[key] for key in settings.TOP if key in values}
     if check := _check_section(request, values):
         table["check"] = check
     try:
-        settings.from_table(table)
+        settings.from_table(table, has_options=True)
     except ValueError as error:
-        _invalid(_in_terms_of_options(str(error)))
+        _invalid(str(error))
     return request._replace(table=table, given=tuple(given))
 
 
@@ -155,7 +142,9 @@ def _given_values(options: Mapping[str, Any]) -> dict[str, str | bool]:
         if not options.get(f"no_{name}"):
             continue
         if contradicted := given.keys() & cleared_keys:
-            _invalid(f"{OPTIONS[contradicted.pop()]} contradicts --no-{name}: omit one of them")
+            _invalid(
+                f"{OPTIONS[contradicted.pop()].name} contradicts --no-{name}: omit one of them"
+            )
         for key in cleared_keys:
             given[key] = False
     return given
@@ -188,32 +177,22 @@ def _check_section(request: Request, values: Mapping[str, Any]) -> dict[str, Any
     return check
 
 
-def _in_terms_of_options(message: str) -> str:
-    """Replace the names of settings in an error about the settings file with their options."""
-
-    def option_for(word: re.Match[str]) -> str:
-        return OPTIONS.get(word[0], word[0])
-
-    # Names such as "command" are also ordinary words, so they are replaced only at the beginning.
-    message = re.sub(r"\b(ttl|stop_time|grace)\b|^\w+", option_for, message)
-    return message.replace("fence = true", "--fence")
-
-
 def _value(key: str, value: str | bool) -> str | bool:
     """Return an option's value for the settings file, or False if the setting is to be removed.
     A duration is converted to seconds, as in "90s"."""
     if isinstance(value, bool):
         return value
+    option = OPTIONS[key]
     # Python decodes the bytes of an argument that are not valid UTF-8 as surrogates.
     is_utf8 = re.search("[\ud800-\udfff]", value) is None
     if len(value) > _MAX_TEXT_LENGTH or not is_utf8:
-        _invalid(f"{OPTIONS[key]} must be UTF-8 text of at most {_MAX_TEXT_LENGTH} characters")
-    if key not in _TIMES:
+        _invalid(f"{option.name} must be UTF-8 text of at most {_MAX_TEXT_LENGTH} characters")
+    if option.metavar != "TIME":
         return value
     if value == "default":
         return False
-    with suppress(ValueError):  # The validation of the whole file reports an invalid duration.
-        seconds = round(quantities.duration_s(value), 3)
+    with suppress(InvalidSetting):  # The validation of the whole file reports an invalid duration.
+        seconds = settings.ALL[key].check(value)
         return f"{seconds:.12g}s"
     return value
 

@@ -44,7 +44,7 @@ def _from_report(report: Report) -> Settings:
     for line in report.in_effect:
         key, _, text = line.partition(" = ")
         values[key] = _value(text)
-    table = {key: values[key] for key in settings.NAMES if key in values}
+    table = {key: values[key] for key in settings.TOP if key in values}
     table["fence"] = bool(report.fence)
     if table.get("stop_time") == "0s":  # Only the default gives addresses no time to stop.
         del table["stop_time"]
@@ -54,7 +54,7 @@ def _from_report(report: Report) -> Settings:
     kind = values.get("check", "none")
     if kind != "none":
         # HIDDEN is valid only as a command, so the real kind is restored after the validation.
-        options = {key: values[key] for key in settings.CHECK_NAMES if key in values}
+        options = {key: values[key] for key in settings.CHECK if key in values}
         table["check"] = options | {"command": HIDDEN}
     parsed = settings.from_table(table)
     if parsed.check is None:

@@ -10,8 +10,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from raftd.config import etcd, settings
-from raftd.config.config import Config, ConfigError, Limits, cluster_id, load
+from raftd.config import shared
+from raftd.config.config import TABLES, Config, ConfigError, Limits, cluster_id, load
 from raftd.config.credentials import TlsFiles
 from tests.support.config_file import ALONE, ONE, THREE, loaded, problem, problems
 from tests.support.paths import REPOSITORY
@@ -114,15 +114,11 @@ def test_the_sample_file_has_every_setting_with_its_default(file: Path) -> None:
     sample = SAMPLE.read_text()
     uncommented = re.sub(r"^#(?=[a-z0-9_]+ = |\[)", "", sample, flags=re.MULTILINE)
     top = tomllib.loads(uncommented)
-    assert top.pop("limits").keys() == settings.LIMITS.keys()
-    assert top.pop("tls").keys() == settings.TLS.keys()
-    assert top.pop("etcd").keys() == etcd.CHECKS.keys()
-    assert top.pop("metrics") == {"listen": []}
-    assert top.keys() - {"members"} == settings.SETTINGS.keys()
+    for header in TABLES.keys() - {"", "members"}:
+        assert top.pop(header).keys() == TABLES[header].keys()
+    assert top.keys() - {"members"} == TABLES[""].keys()
     found = loaded(file, re.sub(r".*/etc/raftd/etcd/.*", "", uncommented))
     assert found.tls == TlsFiles(*(Path(f"/etc/raftd/tls/{name}") for name in USUAL))
-    assert found.early_entry_bytes == 2 << 20
-    found = msgspec.structs.replace(found, early_entry_bytes=1 << 20)
     assert msgspec.structs.replace(found, tls=loaded(file, THREE).tls) == loaded(file, THREE)
     assert tomllib.loads(sample) == {}, "all settings in it are comments"
 
@@ -133,13 +129,19 @@ def test_limits_that_fitted_the_earlier_default_of_entry_bytes_stay_valid(file: 
         assert 1 << 20 < found.limits.entry_bytes < 1_500_000
 
 
-def test_every_setting_has_a_field_and_every_field_a_check() -> None:
-    fields = {field.name for field in msgspec.structs.fields(Config)} - {"early_entry_bytes"}
-    assert (
-        fields - {"etcd", "members", "metrics", "limits", "tls", "source", "warnings"}
-        == settings.SETTINGS.keys()
-    )
-    assert {field.name for field in msgspec.structs.fields(Limits)} == settings.LIMITS.keys()
+def test_the_shared_settings_have_the_names_and_units_of_the_file(file: Path) -> None:
+    found = loaded(file, f'{THREE}[limits]\nhistory_days = "1w"\nin_flight = 3')
+    assert shared.of_config(found) == {
+        "election_timeout_ms": [1000, 2000],
+        "heartbeat_interval_ms": 100,
+        "limits.entry_bytes": 2 << 20,
+        "limits.append_bytes": 1 << 20,
+        "limits.history_bytes": 64 << 20,
+        "limits.history_days": 7,
+    }
+    of_later_release = shared.of_config(found) | {"limits.new": 1}
+    assert shared.lacking(of_later_release) == {"limits.history_days": 7}
+    assert shared.lacking(of_later_release, found) == {}
 
 
 def test_an_empty_file_is_refused_because_it_has_no_members(file: Path) -> None:

@@ -11,8 +11,7 @@ from hypothesis import HealthCheck, given
 from hypothesis import settings as examples
 from hypothesis import strategies as st
 
-from raftd.config import settings
-from raftd.config.config import ConfigError, cluster_id, load
+from raftd.config.config import TABLES, ConfigError, cluster_id, load
 
 
 @pytest.fixture
@@ -20,7 +19,7 @@ def file(tmp_path: Path) -> Path:
     return tmp_path / "node1.toml"
 
 
-KEYS = st.sampled_from([*settings.SETTINGS, *settings.LIMITS, "members", "node1", "node2"]) | (
+KEYS = st.sampled_from([*TABLES[""], *TABLES["limits"], "members", "node1", "node2"]) | (
     st.text(st.characters(min_codepoint=1, exclude_categories=["Cs"]), min_size=1, max_size=6)
 )
 SCALARS = (

@@ -14,7 +14,8 @@ from raftd import pem
 from raftd.api.auth.clients import certificates_in
 from raftd.config import port_tls, revocation, x509
 from raftd.config.credentials import CredentialsError
-from raftd.config.etcd import CHECKS, Etcd
+from raftd.config.etcd import Etcd
+from raftd.config.urls import urls
 from tests.support.certificates import make, needs_openssl, of
 
 pytestmark = needs_openssl
@@ -74,7 +75,7 @@ def openssl(words, data):
 def read_port(place):
     files = {"ca_file": "ca.pem", "cert_file": "node1.pem", "key_file": "node1.key"}
     paths = {setting: place / name for setting, name in files.items()}
-    return port_tls.read(Etcd(listen=CHECKS["listen"]("https://127.0.0.1:2379"), **paths), None)
+    return port_tls.read(Etcd(listen=urls("https://127.0.0.1:2379"), **paths), None)
 
 
 @pytest.mark.parametrize("name", [*HARMLESS, *LENIENT])

@@ -3,7 +3,7 @@
 import pytest
 
 from raftd.config import short_address
-from raftd.config.settings import InvalidSetting
+from raftd.setting_table import InvalidSetting
 
 
 @pytest.mark.parametrize(

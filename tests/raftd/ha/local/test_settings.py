@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import random
+import re
+import tomllib
 
 import pytest
 
@@ -10,6 +12,8 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.base.margins import Margins
 from raftd.ha.local import settings
 from raftd.ha.local.settings import CheckSettings, Settings
+from raftd.setting_table import NO_DEFAULT
+from tests.support.paths import REPOSITORY
 
 TEN, ELEVEN = (f"raftd-address@192.0.2.{each}-24.service" for each in (10, 11))
 SECRET = "Example4711"
@@ -80,20 +84,22 @@ def test_the_check_of_a_set_of_addresses_also_runs_on_standbys(load, text, units
         ("ttl\u00a0= 20", "NO-BREAK SPACE"),
         ("fence = true\nttl = 24", "at least 25"),
         ("fence = true\nstop_time = 20", "below ttl"),
-        ("[check]\ntcp = 1\nfence = true", "fence must come before"),
-        ("max_crashes = -1", "max_crashes must be a whole number from 0 to 100"),
-        ("crash_window = 1", "crash_window must be from 5"),
-        ("tll = 3", "unknown setting 'tll'"),
-        ('ttl = "61s"', "ttl must be from 1 to 60"),
-        ("ttl = nan", "ttl must be from 1 to 60"),
-        ("ttl = true", "ttl: "),
+        ("[check]\ntcp = 1\nfence = true", "'fence': does not belong in a table; move it above"),
+        ("max_crashes = -1", "max_crashes: -1 is out of range; use a number from 0 to 100"),
+        ("crash_window = 1", "crash_window: 1 is out of range; use 5 to"),
+        ("tll = 3", "'tll': unknown setting; did you mean ttl"),
+        ("interval = 3", r"'interval': belongs in the table \[check\]"),
+        ('ttl = "1h 5 foo"', "ttl: the value is invalid; use a value such as 90s"),
+        ('ttl = "61s"', "ttl: '61s' is out of range; use 1 to 60 seconds"),
+        ("ttl = nan", "ttl: nan is out of range; use 1 to 60 seconds"),
+        ("ttl = true", "ttl: true is not a duration"),
         ("stop_time = 30", "below ttl"),
         ('check = "true"', "a section"),
         ('[check]\ntcp = 1\ncommand = "true"', "exactly one"),
         ("[check]\ntcp = 65536", "localhost:80"),
         ('[check]\nhttp = "localhost"', "http://localhost/"),
-        ("[check]\ntcp = 1\nfailures = 0", "failures must"),
-        ('[check]\ntcp = 1\nverify = "no"', "verify must"),
+        ("[check]\ntcp = 1\nfailures = 0", "failures: 0 is out of range; use 1 or more"),
+        ('[check]\ntcp = 1\nverify = "no"', "verify: 'no' is not a boolean"),
     ],
 )
 def test_the_error_for_an_invalid_setting_identifies_the_file_and_the_problem(load, text, words):
@@ -105,7 +111,7 @@ def test_the_error_for_an_invalid_setting_identifies_the_file_and_the_problem(lo
 def test_no_error_quotes_a_check_however_the_file_is_damaged(load, seed):
     chance, errors = random.Random(seed), []
     for _ in range(150):
-        key = chance.choice((*settings.CHECK_NAMES, *settings.NAMES, *["http", "command"] * 5))
+        key = chance.choice((*settings.CHECK, *settings.TOP, *["http", "command"] * 5))
         value = chance.choice(("http://a:{}@b/", "ftp://b/?key={}", "db -p{} x")).format(SECRET)
         text = chance.choice(("", "[check]\n", "[check]\ntcp = 1\n")) + f'{key} = "{value}"\n'
         for _ in range(chance.randrange(3)):
@@ -117,6 +123,18 @@ def test_no_error_quotes_a_check_however_the_file_is_damaged(load, seed):
             errors.append(str(failure))
     assert len(errors) > 100
     assert [each for each in errors if SECRET in each] == []
+
+
+def test_the_reference_has_every_setting_with_its_default():
+    page = (REPOSITORY / "docs/reference/unit-file.md").read_text()
+    rows = re.findall(r"^\| `(\w+)` \|([^|]*)\|", page, re.MULTILINE)
+    assert sorted(name for name, _ in rows) == sorted(settings.ALL)
+    for name, cell in rows:
+        setting = settings.ALL[name]
+        if exact := re.fullmatch(r" `(.+)` ", cell):
+            assert setting.check(tomllib.loads(f"value = {exact[1]}")["value"]) == setting.default
+        else:  # The cell is empty, or describes a default that depends on the set.
+            assert setting.default in (NO_DEFAULT, "")
 
 
 def test_a_settings_file_that_other_users_can_write_is_refused(load):
