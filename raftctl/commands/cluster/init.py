@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import sys
+from pathlib import Path
 
 import click
 
@@ -36,7 +37,7 @@ def init(arguments: tuple[str, ...]) -> None:
 
     The command does not require a running node. See `raftd init --help` for all options.
     """
-    beside = os.path.dirname(os.path.abspath(sys.argv[0]))  # noqa: PTH100, PTH120 - no pathlib
+    beside = Path(sys.argv[0]).absolute().parent
     raftd = shutil.which("raftd", path=f"{beside}:/usr/sbin:{os.environ.get('PATH', '')}")
     if raftd is None:
         raise Failure(
