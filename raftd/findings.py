@@ -85,17 +85,13 @@ def finding(
     """Create a finding with the properties of its code. `on` is the host for the command.
 
     Pass `never_muted` for a dangerous cause of a code that also has harmless ones."""
-    kind = CODES[code]
-    # A member of 0.6.0 uses this value as it arrives, so it must be right for any host.
-    blocks_reboot = kind.blocks is Blocks.ALL_HOSTS
     return Finding(
         code,
-        kind.severity,
+        CODES[code].severity,
         subject,
         cause,
         command,
         on,
-        blocks_reboot,
         never_muted=never_muted,
         involved=tuple(involved),
     )

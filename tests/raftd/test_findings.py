@@ -57,7 +57,6 @@ def test_joining_loses_no_cause_command_or_restriction():
 def test_the_code_decides_which_hosts_must_not_reboot(code, blocked):
     cause = finding(code, "a", "cause", "command", involved=["b"])
     assert [node for node in "abc" if ordered([cause], node)[0].blocks_reboot] == list(blocked)
-    assert cause.blocks_reboot == (blocked == "abc"), "0.6.0 uses the value as it was sent"
 
 
 def test_the_unknown_codes_of_a_later_release_are_all_kept():

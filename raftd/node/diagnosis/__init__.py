@@ -10,7 +10,6 @@ Each node examines itself, and sends the result with its report:
 The node that was asked for a status then compares the reports:
 
     cluster_facts      what the reports contain
-    earlier            reads the findings of earlier releases
     cluster            collects the findings, and omits those that others imply
     quorum             whether the cluster can write
     tolerance          whether it has a voter to spare

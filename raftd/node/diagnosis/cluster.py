@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from raftd.findings import Finding, ordered
-from raftd.node.diagnosis import differences, earlier, links, members, other_cluster, quorum, units
+from raftd.node.diagnosis import differences, links, members, other_cluster, quorum, units
 from raftd.node.diagnosis.cluster_facts import ClusterFacts
 
 _USABLE_CLOCK_ERROR_MS = 5000
@@ -37,9 +37,8 @@ def findings(facts: ClusterFacts) -> tuple[Finding, ...]:
 def _reported(facts: ClusterFacts) -> list[Finding]:
     """Return the findings that the members have sent, as far as they are valid."""
     causes = []
-    for report in facts.reports.values():
-        sent = earlier.findings_in(report)
-        causes += [cause for cause in sent if not _is_link_to_silent(facts, cause)]
+    for vitals in facts.vitals.values():
+        causes += [cause for cause in vitals.findings if not _is_link_to_silent(facts, cause)]
     # The members count the same elections, so their different counts are not distinct causes.
     counts = [cause for cause in causes if cause.code == "elections-frequent"]
     for repeated in counts[1:]:

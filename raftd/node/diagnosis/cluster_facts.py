@@ -29,7 +29,7 @@ class ClusterFacts(NamedTuple):
 
     @property
     def vitals(self) -> dict[str, Vitals]:
-        """The vitals of each member that has responded, unless it runs raftd 0.1."""
+        """The vitals of each member that has responded."""
         return {name: report.vitals for name, report in self.reports.items() if report.vitals}
 
     @property

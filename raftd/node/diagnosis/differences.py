@@ -51,7 +51,7 @@ def clock_spread_ms(reports: Mapping[str, NodeReport]) -> int:
     return max(clocks) - min(clocks)
 
 
-def version_of(report: NodeReport) -> list[int]:
+def _version_of(report: NodeReport) -> list[int]:
     """Return the numbers of a member's version, for comparisons."""
     return [int(part) for part in report.version.split(".") if part.isdecimal()]
 
@@ -59,7 +59,7 @@ def version_of(report: NodeReport) -> list[int]:
 def _mixed_versions(reports: Mapping[str, NodeReport]) -> Iterator[Finding]:
     mismatch = _describe_mismatch({name: report.version for name, report in reports.items()})
     if mismatch:
-        oldest = min(reports.values(), key=version_of)
+        oldest = min(reports.values(), key=_version_of)
         cause = f"the raftd version is {mismatch}; upgrade the older nodes one at a time"
         yield finding("versions-mixed", CLUSTER, cause, "apt policy raftd", oldest.name)
 

@@ -30,9 +30,6 @@ def findings(facts: ClusterFacts, member: MemberStatus) -> Iterator[Finding]:
         yield finding("member-problem", name, problem, show_journal(name), name)
     else:
         yield from _failing_links(facts, member)
-    report = facts.reports.get(name)
-    if report and report.warning and not report.vitals:
-        yield finding("member-warning", name, report.warning, show_journal(name), name)
 
 
 def _partitioned(facts: ClusterFacts, member: MemberStatus) -> Finding | None:

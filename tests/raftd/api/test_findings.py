@@ -10,10 +10,8 @@ import pytest
 import trio
 
 from raftd.findings import Fact
-from raftd.node.admin.status import Status
 from raftd.node.diagnosis import host as files
 from raftd.storage.disk import DiskFull
-from raftd.wire.client_messages import ReportRequest
 from raftd.workloads.finding_codes import CODES, STOPPED_NODE_CODES, Blocks
 from tests.raftd.api.findings import found, health, later
 from tests.raftd.node.cluster import running
@@ -175,17 +173,6 @@ async def test_a_wrong_clock_a_certificate_warning_and_mixed_limits_identify_the
         cluster["n2"].clock_error, cluster["n2"].warning = 5, "it expires"
         seen = await found(cluster["n1"])
         assert [code for code, _ in seen] == ["clock-wrong", "certificate", "limits-mixed"]
-        assert {each.host for each in seen.values()} == {"n2"}
-
-
-async def test_a_member_of_the_earlier_release_has_no_vitals(autojump_clock, tmp_path):
-    async with running(tmp_path) as cluster:
-        await cluster.leader()
-        old, cluster["n2"].warning = cluster["n2"].node.status_view, "it expires"
-        old.handle_report = lambda _: Status.handle_report(old, ReportRequest())
-        old.report = lambda: msgspec.structs.replace(Status.report(old), version="0.1.0")
-        seen = await found(cluster["n1"])
-        assert [code for code, _ in seen] == ["member-warning", "versions-mixed"]
         assert {each.host for each in seen.values()} == {"n2"}
 
 

@@ -3,13 +3,11 @@
 import random
 
 import pytest
-from msgspec.structs import replace
 
-from raftd import __version__
 from raftd.findings import Fact
-from raftd.node.admin.status import Status as StatusView
 from raftd.workloads import disks
 from raftd.workloads.agents import RUNNING, WAITING
+from raftd.workloads.fact_codes import CODES, AgentFact
 from raftd.workloads.status import Status
 from tests.raftd.api.agent_keys import Agent, of_the_unit
 from tests.raftd.api.findings import found
@@ -18,17 +16,16 @@ from tests.raftd.node.cluster import running
 
 pytestmark = pytest.mark.usefixtures("free_mib", "autojump_clock")
 PERMANENT = '{"until_ms": 0}'
-# Released agents store these sentences, so the test does not take them from the source.
-HARMLESS = [
-    "app.service is enabled, and would start at boot without the lock if the agent were disabled",
-    "/etc/raftd/units/app.toml has changed, and is not in use until `systemctl reload`",
-    "its check does not run on standbys, because the set also has a.mount",
-]
-DANGEROUS = [
-    "its storage helper lvm.service can run without the lock, because db.service also needs it",
-    "the agent's next start will be refused: a and b both need c, so it could run on two hosts",
-    "/etc/disk.conf was deleted, which changes the set at the next boot: restore the file",
-    "its set has grown, and does not run whole until `systemctl start srv.mount`",
+# These codes are stored, so the test does not take them from the source.
+DANGEROUS = ["shared-helper", "set-refused", "set-incomplete", "unit-file-deleted", "", "later"]
+HARMLESS = [code for code in CODES if code not in DANGEROUS]
+USERS_TEXTS = [
+    "app.service",
+    "/srv/its set has grown",
+    "can run without the lock.mount",
+    "/etc/has changed, and is not in use",
+    '", "unit-enabled"]]',
+    "\N{EURO SIGN}\\",
 ]
 
 
@@ -66,18 +63,20 @@ async def test_a_mute_hides_only_the_harmless_warnings_of_agents(tmp_path):
         leader = await cluster.leader()
         holder = await Agent(cluster["n1"]).join(Status.RUNS)
         standby = await Agent(cluster["n2"]).join()
-        await leader.put("raftd/mutes/service-setup", PERMANENT)
-        for last in (HARMLESS + DANGEROUS) * 2:
-            texts = [*HARMLESS, last]
-            dice.shuffle(texts)
-            await holder.report(RUNNING, settings=texts[0], warnings=(texts[1],))
-            await standby.report(WAITING, settings=texts[2], warnings=(texts[3],))
-            setup = (await of_the_unit(leader))["service-setup"]
-            assert setup.muted == (last in HARMLESS)
-            assert all(text in setup.cause for text in texts)
+        for code in ("service-setup", "service-unprotected", "notify-failed"):
+            await leader.put(f"raftd/mutes/{code}", PERMANENT)
+        for last in (HARMLESS + DANGEROUS) * 3:
+            codes = [*dice.sample(HARMLESS, 3), last]
+            dice.shuffle(codes)
+            facts = [AgentFact(code, f"{code}: {dice.choice(USERS_TEXTS)}") for code in codes]
+            await holder.report(RUNNING, facts=tuple(facts[:2]))
+            await standby.report(WAITING, facts=tuple(facts[2:]))
+            findings = (await of_the_unit(leader)).values()
+            assert all(any(fact.text in each.cause for each in findings) for fact in facts)
+            active = [each.code for each in findings if not each.muted]
+            assert active == ([] if last in HARMLESS else ["service-setup"]), facts
 
 
-@pytest.mark.parametrize("version", ["0.6.0", __version__])
 @pytest.mark.parametrize(
     ("code", "harmless", "danger"),
     [
@@ -90,18 +89,16 @@ async def test_a_mute_hides_only_the_harmless_warnings_of_agents(tmp_path):
     ],
 )
 async def test_a_mute_hides_only_the_harmless_warnings_of_another_member(
-    tmp_path, version, code, harmless, danger
+    tmp_path, code, harmless, danger
 ):
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
         other, _ = await cluster.followers()
-        view = other.node.status_view
-        view.report = lambda: replace(StatusView.report(view), version=version)
         facts = [Fact(code, harmless)]
         other.node.examination.add_source(lambda: facts)
         await leader.put(f"raftd/mutes/{code}", PERMANENT)
         assert (await found(leader))[code, other.name].muted
-        facts.append(Fact(code, danger, never_muted=version == __version__))
+        facts.append(Fact(code, danger, never_muted=True))
         joined = (await found(leader))[code, other.name]
         assert not joined.muted
         assert joined.cause == f"{danger}. Also: {harmless}"
