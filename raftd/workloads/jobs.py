@@ -14,6 +14,10 @@ from __future__ import annotations
 import json
 from typing import NamedTuple
 
+import msgspec
+
+from raftd.workloads import stored_json
+
 SUCCESS = "success"
 SILENCE_MS = 15_000
 """A run is lost if its host is unreachable for this long, which is the TTL of a session. A restart
@@ -112,38 +116,67 @@ class Sighting(NamedTuple):
     """Whether the run's process or service is active. Only its own host can know that."""
 
 
+class _StoredRun(msgspec.Struct, frozen=True):
+    """The JSON object of a run, whose fields `Run` describes. Without `result`, it is a claim."""
+
+    run: str
+    every_ms: int
+    node: str | None = None
+    started_ms: int | None = None
+    ended_ms: int | None = None
+    result: str | None = None
+    retry: int = 0
+    period_began_ms: int | None = None
+    boot: str = ""
+    process: str = ""
+    service: str = ""
+    tracked: bool = False
+    lost: str | None = None
+    extra: bool = False
+    overdue_ms: int | None = None
+    next_ms: int | None = None
+    interval_ms: int = 0
+    grace_ms: int = 0
+
+
 def read(value: bytes, node: str, time_ms: int, revision: int) -> Run:
     """Parse a run from a change of the job's key. Raises ValueError if the value is invalid."""
-    try:
-        record = json.loads(value)
-        is_claim = "result" not in record
-        has_result = not is_claim and "lost" not in record
-        started_ms = int(record.get("started_ms", time_ms) if is_claim else record["started_ms"])
-        if is_claim and abs(started_ms - time_ms) <= _DELAY_MS:
-            started_ms = time_ms
-        return Run(
-            id=str(record["run"]),
-            node=str(record.get("node", node)),
-            every_ms=int(record["every_ms"]),
-            started_ms=started_ms,
-            revision=revision,
-            ended_ms=int(record.get("ended_ms", time_ms)) if has_result else None,
-            result=str(record["result"]) if has_result else None,
-            retry=int(record.get("retry", 0)),
-            period_began_ms=int(record.get("period_began_ms", started_ms)),
-            boot=str(record.get("boot", "")),
-            process=str(record.get("process", "")),
-            service=str(record.get("service", "")),
-            is_tracked=record.get("tracked") is True,
-            lost=str(record["lost"]) if "lost" in record else None,
-            is_extra=record.get("extra") is True,
-            overdue_ms=int(record["overdue_ms"]) if "overdue_ms" in record else None,
-            next_ms=int(record["next_ms"]) if "next_ms" in record else None,
-            interval_ms=int(record.get("interval_ms", 0)),
-            grace_ms=int(record.get("grace_ms", 0)),
-        )
-    except (LookupError, TypeError, OverflowError, RecursionError) as error:
-        raise ValueError("invalid job record") from error
+    stored = stored_json.decode_strictly(_StoredRun, value)
+    started_ms = _started_ms(stored, time_ms)
+    run = Run(
+        id=stored.run,
+        node=stored.node or node,
+        every_ms=stored.every_ms,
+        started_ms=started_ms,
+        revision=revision,
+        retry=stored.retry,
+        period_began_ms=started_ms if stored.period_began_ms is None else stored.period_began_ms,
+        boot=stored.boot,
+        process=stored.process,
+        service=stored.service,
+        is_tracked=stored.tracked,
+        lost=stored.lost,
+        is_extra=stored.extra,
+        overdue_ms=stored.overdue_ms,
+        next_ms=stored.next_ms,
+        interval_ms=stored.interval_ms,
+        grace_ms=stored.grace_ms,
+    )
+    if stored.result is None or stored.lost is not None:
+        return run
+    return run._replace(result=stored.result, ended_ms=stored.ended_ms or time_ms)
+
+
+def _started_ms(stored: _StoredRun, time_ms: int) -> int:
+    """Return when a run began. A claim begins at `time_ms`, unless that time is wrong."""
+    is_claim = stored.result is None
+    if stored.started_ms is None:
+        if not is_claim:
+            raise ValueError("the job record has a result, but no start time")
+        return time_ms
+    if is_claim and abs(stored.started_ms - time_ms) <= _DELAY_MS:
+        return time_ms
+    return stored.started_ms
 
 
 def encode(run: Run) -> bytes:

@@ -11,6 +11,10 @@ from __future__ import annotations
 import json
 from typing import NamedTuple
 
+import msgspec
+
+from raftd.workloads import stored_json
+
 MOST_MS = 30 * 60_000
 """A turn that lasts longer than this is overdue."""
 NO_BOOT = ""
@@ -25,12 +29,22 @@ class Turn(NamedTuple):
     boot: str
     drained: bool
     since_ms: int
-    """When the turn began, by the majority's time. For raftd 0.2, the leader's clock applies."""
+    """When the turn began, by the majority's time."""
     revision: int = 0
     services: tuple[str, ...] = ()
     """The host's own services that must be active again after the reboot."""
     failed: tuple[str, ...] = ()
     """Those of the services that were not working when the host last checked."""
+
+
+class _StoredTurn(msgspec.Struct, frozen=True):
+    node: str
+    boot: str
+    drained: bool
+    since_ms: int | None = None
+    """If it is missing, the time of the log entry applies."""
+    services: tuple[str, ...] = ()
+    failed: tuple[str, ...] = ()
 
 
 def encode(turn: Turn) -> bytes:
@@ -41,15 +55,11 @@ def encode(turn: Turn) -> bytes:
 
 def read(value: bytes, time_ms: int, revision: int) -> Turn:
     """Parse a turn from a change of its key. Raises ValueError if the value is invalid."""
-    try:
-        found = json.loads(value)
-        node, boot, drained = str(found["node"]), str(found["boot"]), found["drained"] is True
-        since_ms = int(found.get("since_ms", time_ms))
-        services = tuple(map(str, found.get("services", ())))
-        failed = tuple(map(str, found.get("failed", ())))
-        return Turn(node, boot, drained, since_ms, revision, services, failed)
-    except (LookupError, TypeError, OverflowError, RecursionError) as error:
-        raise ValueError("invalid reboot record") from error
+    stored = stored_json.decode_strictly(_StoredTurn, value)
+    since_ms = time_ms if stored.since_ms is None else stored.since_ms
+    return Turn(
+        stored.node, stored.boot, stored.drained, since_ms, revision, stored.services, stored.failed
+    )
 
 
 def describe_failed(turn: Turn) -> str:

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from shlex import quote
-from typing import Any
+from typing import Any, NamedTuple
 
 from raftctl.output.command_session import CommandSession
 from raftd.ha.base import formats, text
 from raftd.ha.base.margins import CLOCK_FACTOR
-from raftd.ha.cluster import survey
+from raftd.ha.cluster import lease_calls
 from raftd.ha.local.files import Files
 from raftd.ha.local.settings_review import full_pgrep
 from raftd.ha.provision.plan import Plan, agent_unit
 from raftd.ha.systemd.unit import disk_of, ip_of
-from raftd.workloads.services import Candidate, fields
+from raftd.workloads import stored_json
+from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
 
 _MIN_STOP_S = 4.0
@@ -28,6 +29,12 @@ _STEPS = {
     "dropped": ("Dropped", "Would drop"),
     "stopped": ("Stopped", "Would stop"),
 }
+
+
+class _NotifyState(NamedTuple):
+    """The part of an agent's saved state that says how its last notify command has failed."""
+
+    failure: str = ""
 
 
 def report(
@@ -168,7 +175,7 @@ def about_settings(plan: Plan, found: Mapping[str, Any]) -> Iterator[str]:
 def about_old_setup(plan: Plan, removed: Collection[str]) -> Iterator[str]:
     for ip in sorted({*removed} - {*map(ip_of, plan.former)}):
         yield f"{plan.unit} does not have the address {ip} on this host"
-    last = fields({"failure": ""}, Files(plan.unit).state("notify")).get("failure")
+    last = stored_json.decode(_NotifyState(), Files(plan.unit).state("notify")).failure
     if last and plan.changes and plan.table.get("notify") == plan.old_table.get("notify"):
         yield f"{last}. This change clears that finding, but not its cause"
 
@@ -180,8 +187,9 @@ def about_lease(session: CommandSession, plan: Plan, holder: Candidate, ttl_ms: 
         for key in ("stop_time", "fence")
         if plan.table.get(key) != plan.old_table.get(key)
     ]
-    if (held_ms := survey.leases(session).get(holder.lease, {}).get("ttl_ms", ttl_ms)) != ttl_ms:
-        old.insert(0, f"TTL of {formats.duration(held_ms)}")
+    lease = session.do(lease_calls.leases(stale=True)).get(holder.lease)
+    if lease is not None and lease.ttl_ms != ttl_ms:
+        old.insert(0, f"TTL of {formats.duration(lease.ttl_ms)}")
     until = "until you move the set with `raftctl units move`"
     return [f"{holder.node} keeps its {' and its '.join(old)} {until}"] if old else []
 

@@ -18,12 +18,13 @@ from raftctl.parsing.options import Command, pass_session
 from raftd.ha.base import formats as words
 from raftd.ha.base import text
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster import survey
+from raftd.ha.cluster import lease_calls, survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.survey import Survey
 from raftd.ha.local import settings
-from raftd.ha.local.admission import unsaved_sets, validate_set
+from raftd.ha.local.admission import validate_set
 from raftd.ha.local.files import Files
+from raftd.ha.provision import existing, visible
 from raftd.ha.systemd.storage import find_storage
 from raftd.ha.systemd.unit import check_loaded, query
 from raftd.ha.systemd.unit_set import Graph
@@ -71,8 +72,8 @@ def show(session: CommandSession, unit: str) -> None:
         found["preference"] = units_prefer.as_json(preference)
         found["hosts"] = _hosts(session, name, list(candidates))
         if candidates and not candidates[0].status.is_held:
-            lease = survey.leases(session).get(candidates[0].lease, {})
-            found["holder_ttl_ms"] = lease.get("ttl_ms")
+            lease = session.do(lease_calls.leases(stale=True)).get(candidates[0].lease)
+            found["holder_ttl_ms"] = lease.ttl_ms if lease else None
         if (value := below(session, SERVICES).get(name)) is not None:
             found["last_move"] = services.decode(Move(), value)._asdict()
     except Failure as failure:
@@ -124,15 +125,13 @@ def _describe_host(host: dict[str, Any]) -> str:
 
 def _on_this_host(session: CommandSession, name: str) -> tuple[dict[str, Any], Failure | None]:
     """Return the local set and its settings, and why an agent would reject it. Raises Failure."""
-    from raftd.ha.provision import existing, visible  # noqa: PLC0415 - only `show` needs them
-
     files = Files(name)
     is_private = visible.is_private(name)
     known = visible.reported_settings(session, name) if is_private else settings.load(name)
     chosen = known or settings.Settings()
     graph = Graph(query, files.hints())
     check_loaded(name, graph[graph.real_name(name)].load)
-    others = {**files.other_sets(), **unsaved_sets(graph, files)}
+    others = files.other_sets()
     verdict = validate_set(graph, name, others, fences=chosen.margins.fences)
     members, refusal, *_ = verdict.tolerated(is_enabled=files.is_enabled())
     names = [member.name for member in members]
