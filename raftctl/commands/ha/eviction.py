@@ -13,11 +13,9 @@ from collections.abc import Collection
 from shlex import quote
 
 from raftctl.diagnosis.contact import Contact
-from raftd.client import calls
-from raftd.client.protocol import LEASES
-from raftd.client.values import Compare, Put, Txn
+from raftd.client.values import Compare, Put
 from raftd.ha.base.failure import refuse
-from raftd.ha.cluster import records, survey
+from raftd.ha.cluster import conditional, lease_calls, records, survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.session import Session
 from raftd.ha.cluster.survey import Survey
@@ -133,10 +131,8 @@ class Eviction:
 
     def _close(self, unit: str, lease: int) -> None:
         """Close the lease, and record the reason for the move, which the holder cannot do."""
-        session = self._session
         reason = services.WAS_MOVED if self._target else services.WAS_DRAINED
-        parameters = {"lease": lease, "reason": reason, "timeout_ms": session.timeout_ms}
-        session.call(f"{LEASES}.Close", parameters, changes=True)
+        self._session.do(lease_calls.close(lease, reason))
         self._closed.add(lease)
         self._record_stop(unit, lease, reason)
 
@@ -147,4 +143,4 @@ class Eviction:
         move = services.Move("", self._node, reason, int(time.time() * 1000), self._target or "")
         record = Put(f"{SERVICES}{unit}", services.encode(move))
         still_holds = Compare(place_of(unit, lease), ">", created=0)
-        self._session.do(calls.txn(Txn([still_holds], [record])))
+        conditional.write(self._session, {}, record, only_if=[still_holds])

@@ -135,7 +135,7 @@ def _job_name(session: CommandSession, name: str) -> str:
 
 
 def _now_ms(losses: Losses) -> int:
-    ahead_ms = [member.get("clock_ms") for member in losses.status["members"]]
+    ahead_ms = [member.clock_ms for member in losses.status.members]
     return clocks.agreed_ms(time.time_ns() // 1_000_000, ahead_ms)
 
 

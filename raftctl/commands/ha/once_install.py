@@ -8,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from raftctl.commands.ha import once_needs
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing import ttl
 from raftd.ha.base.exit_codes import ExitCode
@@ -31,8 +32,6 @@ class Settings(NamedTuple):
 
 def install(session: CommandSession, unit: str, job: Settings, *, dry_run: bool) -> None:
     """Make `unit` start only if the job is due, and print the result."""
-    from raftctl.commands.ha import once_needs  # noqa: PLC0415 - rarely needed
-
     discovery.find(session.node, session.socket)  # if this fails, the service would fail, too
     socket = session.socket and Path(session.socket).absolute()
     chosen = {"node": session.node, "socket": socket, "timeout": session.timeout}

@@ -22,6 +22,7 @@ from raftctl.parsing.options import Group
 from raftd.ha.base import formats as words
 from raftd.ha.base import text
 from raftd.ha.cluster.survey import Survey
+from raftd.reports import ClusterStatus
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import VETOED, Status
 
@@ -94,10 +95,9 @@ units.add_command(forget)
 units.add_command(move)
 
 
-def _causes(status: dict[str, Any], code: str) -> dict[str, str]:
+def _causes(status: ClusterStatus, code: str) -> dict[str, str]:
     """Return the cause of each finding with this code, by its subject."""
-    found = [each for each in status.get("findings", ()) if each["code"] == code]
-    return {each["subject"]: each["cause"] for each in found}
+    return {finding.subject: finding.cause for finding in status.findings if finding.code == code}
 
 
 def _hints(name: str, found: Survey, contact: Contact) -> Iterator[str]:
@@ -123,7 +123,7 @@ def _hints(name: str, found: Survey, contact: Contact) -> Iterator[str]:
 
 def _standby_advice(contact: Contact) -> str:
     """Return how to get a standby. A host that has the set may only be unable to join the queue."""
-    codes = {finding["code"] for finding in contact.status.get("findings", ())}
+    codes = {finding.code for finding in contact.status.findings}
     if codes & {"member-down", "member-problem", "member-refused", "link-down", "disk-full"}:
         return "first repair the members that `raftctl doctor` reports"
     return "set it up on another host with `raftctl units add`"

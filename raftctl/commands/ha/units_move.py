@@ -10,15 +10,14 @@ from raftctl.diagnosis.switchover_warnings import SwitchoverWarnings
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.completion import complete_members, complete_units
 from raftctl.parsing.options import Command, pass_session
-from raftd.client.protocol import KV, NODE
+from raftd.client import calls
 from raftd.ha.base import text
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
-from raftd.ha.cluster import encoding, survey
+from raftd.ha.cluster import node_calls, survey
 from raftd.ha.cluster.survey import Survey
 from raftd.ha.systemd.unit import service_for
 from raftd.workloads.keys import MOVES
-from raftd.workloads.readiness import why_not_ready
 from raftd.workloads.status import Status
 
 _DOCTOR = "run `raftctl doctor` for advice"
@@ -58,9 +57,7 @@ def move(session: CommandSession, unit: str, member: str) -> None:
     if (preference := found.preference(name)).returns:
         units_prefer.suspend_return(session, name, preference)
     if before != node:
-        key, value = encoding.wire(f"{MOVES}{name}".encode()), encoding.wire(node.encode())
-        parameters = {"key": key, "value": value, "timeout_ms": session.timeout_ms}
-        session.call(f"{KV}.Put", parameters, changes=True)
+        session.do(calls.put(MOVES + name, node, None))
     _wait(session, eviction, name, before, node)
     if session.json:
         session.printer.json({"unit": name, "node": node, "before": before})
@@ -78,13 +75,13 @@ def _check(session: CommandSession, found: Survey, name: str, node: str) -> None
     _check_movable(found, name)
     candidate = next((each for each in found.units[name] if each.node == node), None)
     if candidate is None:
-        status = session.call(f"{NODE}.GetStatus", {"timeout_ms": session.timeout_ms})["status"]
-        members = {member["name"]: member for member in status["members"]}
-        if node not in members:
+        status = session.do(node_calls.status(session.timeout_ms))
+        member = status.member(node)
+        if member is None:
             message = f'member "{node}" does not exist: run `raftctl members` to list the members'
             raise Failure(message, ExitCode.NOT_FOUND)
         # The agent of a node that cannot write loses its place in the queue.
-        if reason := why_not_ready(members[node]):
+        if reason := member.why_not_ready:
             refuse(f"{node} cannot run {name}: it {reason}; {_DOCTOR}")
         remedy = f"enable {service_for(name)} there, or see its journal if it is already enabled"
         refuse(f"{node} cannot run {name}: {remedy}")

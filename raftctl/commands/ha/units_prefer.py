@@ -21,8 +21,7 @@ from raftd.ha.base import text
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.formats import duration
-from raftd.ha.cluster import conditional, survey
-from raftd.ha.cluster.session import fetch_status
+from raftd.ha.cluster import conditional, node_calls, survey
 from raftd.ha.cluster.survey import Survey
 from raftd.ha.systemd import services
 from raftd.workloads import preferences
@@ -106,7 +105,7 @@ def _check(session: CommandSession, cluster: Survey, name: str, nodes: tuple[str
     if name not in cluster.units and services.state(name, "LoadState") != "loaded":
         message = f"no host runs {name}, and it is not installed on this host: see `raftctl units`"
         raise Failure(message, ExitCode.NOT_FOUND)
-    members = {member["name"] for member in fetch_status(session)["members"]}
+    members = {member.name for member in session.do(node_calls.status()).members}
     for node in nodes:
         if node not in members:
             message = f'member "{node}" does not exist: run `raftctl members` to list the members'

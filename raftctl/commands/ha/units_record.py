@@ -172,7 +172,7 @@ class _Hosts:
                 f"{claim.node} may still use {vetoes.describe(hazards)}: power it off, and add"
                 f" --confirm-off {claim.node}"
             )
-        if node == Contact(self._session).status["node"]:
+        if node == Contact(self._session).status.node:
             _check_data_exists(old)
         new_claim = DataClaim(node, machine, records.cluster_id(self._session))
         return old._replace(claim=new_claim, is_claim_unknown=False)
@@ -184,8 +184,7 @@ class _Hosts:
         return report.machine if report else ""
 
     def _check_member(self, node: str) -> None:
-        members = Contact(self._session).status["members"]
-        if all(member["name"] != node for member in members):
+        if Contact(self._session).status.member(node) is None:
             message = f'member "{node}" does not exist: run `raftctl members` to list the members'
             raise Failure(message, ExitCode.NOT_FOUND)
 

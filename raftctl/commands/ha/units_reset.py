@@ -8,7 +8,7 @@ from raftctl.output.command_session import CommandSession
 from raftctl.parsing.completion import complete_members, complete_units
 from raftctl.parsing.options import Command, pass_session
 from raftd.client import calls
-from raftd.client.values import Delete, Put, Txn
+from raftd.client.values import Put
 from raftd.ha.base import text
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -59,7 +59,7 @@ def _forget_flaps(session: CommandSession, unit: str, member: str | None) -> set
     prefix = flaps_of(unit)
     found = {key: node for key, node in below(session, prefix).items() if member in {None, node}}
     for key in found:
-        session.do(calls.txn(Txn([], [Delete(prefix + key)])))
+        session.do(calls.delete(prefix + key, prefix=False))
     return set(found.values())
 
 

@@ -11,7 +11,7 @@ from raftd.client.calls import Call, Parameters, wire
 from raftd.client.protocol import LEASES
 from raftd.client.values import Text
 from raftd.workloads.keys import UNITS
-from raftd.workloads.services import Candidate
+from raftd.workloads.services import Candidate, queues
 
 
 class Lease(msgspec.Struct, frozen=True):
@@ -65,7 +65,7 @@ def claims(lock: Text | None = None, *, stale: bool = False) -> Call[list[Claim]
 def candidates(unit: str | None = None, *, stale: bool = False) -> Call[dict[str, list[Candidate]]]:
     """Build the call for the candidates of one unit or of all units, starting with each holder."""
     call = claims(None if unit is None else UNITS + unit, stale=stale)
-    return Call(call.method, call.parameters, _candidates)
+    return Call(call.method, call.parameters, lambda reply: queues(_claims(reply)))
 
 
 def _leases(reply: Parameters) -> dict[int, Lease]:
@@ -74,14 +74,3 @@ def _leases(reply: Parameters) -> dict[int, Lease]:
 
 def _claims(reply: Parameters) -> list[Claim]:
     return msgspec.convert(reply["claims"], list[Claim])
-
-
-def _candidates(reply: Parameters) -> dict[str, list[Candidate]]:
-    by_unit: dict[str, list[Candidate]] = {}
-    for claim in _claims(reply):
-        lock = claim.lock.decode(errors="replace")
-        if lock.startswith(UNITS):
-            state = claim.process.decode(errors="replace")
-            candidate = Candidate(claim.node, claim.lease, state, claim.since_ms)
-            by_unit.setdefault(lock.removeprefix(UNITS), []).append(candidate)
-    return by_unit

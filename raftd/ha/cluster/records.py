@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from raftd.client import calls
-from raftd.client.protocol import NODE
 from raftd.client.values import Item, Put
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster import conditional
+from raftd.ha.cluster import conditional, node_calls
 from raftd.ha.cluster.session import Session
 from raftd.workloads import set_records
 from raftd.workloads.set_records import SetRecord
@@ -18,17 +17,12 @@ _ATTEMPTS = 5
 
 
 def cluster_id(session: Session) -> str:
-    return session.call(f"{NODE}.GetVersion", {}).get("cluster_id") or ""
+    return session.do(node_calls.version()).cluster_id
 
 
 def read(session: Session, unit: str, *, stale: bool = False) -> SetRecord:
     def get(key: str) -> Item | None:
-        try:
-            return session.do(calls.get(key, None, stale=stale))
-        except Failure as failure:
-            if failure.code != ExitCode.NOT_FOUND:
-                raise
-            return None
+        return session.do(calls.get(key, None, stale=stale))
 
     return set_records.load(unit, get, cluster_id(session))
 

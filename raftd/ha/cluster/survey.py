@@ -5,14 +5,15 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
+from ipaddress import ip_interface
 from shlex import quote
 from typing import Any, TypeVar
 
-from raftd.client.protocol import LEASES, NODE
+from raftd.client.protocol import LEASES
 from raftd.client.values import Compare, Delete
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster import conditional
+from raftd.ha.cluster import conditional, lease_calls, node_calls
 from raftd.ha.cluster.keys import below, revisions
 from raftd.ha.cluster.session import Session
 from raftd.ha.systemd.unit import elected_name, ip_of
@@ -67,9 +68,6 @@ class Survey:
             able, self.moves.get(unit), self.drained, self.preference(unit).nodes
         )
 
-    def has_standby(self, unit: str) -> bool:
-        return any(each.works for each in self.units[unit][1:])
-
     def is_held(self, unit: str) -> bool:
         return any(each.status.is_held for each in self.units.get(unit, ())[:1])
 
@@ -91,8 +89,7 @@ def pinned_data(session: Session, unit: str) -> tuple[str, ...]:
 
 def locks(session: Session, *, stale: bool = False) -> dict[str, list[Candidate]]:
     """Return the queue for each lock, including those of the sets' further units."""
-    parameters = {"stale": stale, "timeout_ms": session.timeout_ms}
-    return services.by_unit(session.call(f"{LEASES}.Locks", parameters)["claims"])
+    return session.do(lease_calls.candidates(stale=stale))
 
 
 def units(session: Session, *, stale: bool = False) -> dict[str, list[Candidate]]:
@@ -109,7 +106,7 @@ def reports(
     """Return the candidates' reports by unit and node. A missing one is empty. Raises Failure."""
     if not queues:
         return {}
-    stored = below(session, AGENTS, {"stale": True})
+    stored = below(session, AGENTS, stale=True)
     by_candidate = {}
     for unit, queue in queues.items():
         for candidate in queue:
@@ -134,7 +131,7 @@ def queue_of(name: str, found: Mapping[str, list[Candidate]]) -> list[Candidate]
 
 def elected(session: Session) -> set[str]:
     """Return the units that have an agent, or that have not been retired. Raises Failure."""
-    return {*units(session, stale=True), *below(session, SERVICES, {"stale": True})}
+    return {*units(session, stale=True), *below(session, SERVICES, stale=True)}
 
 
 def unit_named(session: Session, word: str) -> str:
@@ -152,7 +149,7 @@ def unit_named(session: Session, word: str) -> str:
     recorded = elected(session)
     matches = {name for name in recorded if ip_of(name) == ip}
     if not matches:  # The address may be part of another unit's set, which only its reports show.
-        for key, value in below(session, AGENTS, {"stale": True}).items():
+        for key, value in below(session, AGENTS, stale=True).items():
             if ip in map(ip_of, agents.decode(value).units):
                 matches.add(key.rpartition("/")[0])
     if len(matches) > 1:
@@ -168,27 +165,10 @@ def unit_named(session: Session, word: str) -> str:
 
 def ip_in(word: str) -> str:
     """Return the canonical form of an IP address, or an empty string for any other word."""
-    from ipaddress import ip_interface  # noqa: PLC0415 - most commands do not need it
-
     try:
         return str(ip_interface(word.replace("-", "/")).ip)
     except ValueError:
         return ""
-
-
-def why_needed(session: Session, node: str) -> str | None:
-    """Return why the host of `node` should not reboot, or None. The reason is that one of its units
-    is in maintenance mode or has no eligible standby. Raises Failure."""
-    found = Survey(session)
-    for unit, (holder, *_) in sorted(found.units.items()):
-        if holder.node != node:
-            continue
-        if found.is_held(unit):
-            remedy = f"run `raftctl units resume {unit}` to end it"
-            return f"{unit} is in maintenance mode on {node}: {remedy}"
-        if holder.works and not found.has_standby(unit):
-            return f"{unit} has no eligible standby: run `raftctl units` to see why"
-    return None
 
 
 def forget(session: Session, name: str, *, keeps_needs: bool = False) -> bool:
@@ -251,12 +231,11 @@ def until(
 def _check_node(session: Session, node: str, unit: str) -> None:
     """Raise Failure if the node reports a problem. A node that applies no entries keeps its agent's
     lease alive, but the agent sees no new requests."""
-    status = session.call(f"{NODE}.GetStatus", {"timeout_ms": 1000})["status"]
-    for member in status["members"]:
-        if member["name"] == node and member["reachable"] and member.get("problem"):
+    for member in session.do(node_calls.status()).members:
+        if member.name == node and member.reachable and member.problem:
             message = (
                 f"the agent of {unit} cannot see this request until {node} has recovered:"
-                f" {member['problem']}. The request stays in force, and will then move {unit}."
+                f" {member.problem}. The request stays in force, and will then move {unit}."
                 " Run `raftctl doctor` for advice. If `raftctl units` lists a standby, you can also"
                 f" run `systemctl restart {quote(agent_of(unit))}` on {node}, which interrupts"
                 f" {unit} and makes it fail over"

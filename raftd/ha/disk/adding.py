@@ -59,7 +59,8 @@ def _add(store: Store, request: Request) -> Copy:
     reports = others.pop(name).reports if name in others else {}
     if before is not None:
         stored = store.read_for(before)
-    node, members = status["node"], {each["name"]: each["address"] for each in status["members"]}
+    node = status.node
+    members = {member.name: member.address for member in status.members}
     record = _with_request(stored or Record(), request, node, members)
     drbd.load_module()
     resources = _other_resources(name)

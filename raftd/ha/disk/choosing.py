@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from shlex import quote
 
-from raftd.client.protocol import KV
+from raftd.client import calls
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.base.formats import moment
@@ -147,7 +147,7 @@ def remove(store: Store, confirm: Confirm) -> str:
             store.write_current(record._replace(copies=tuple(others)), *current)
         elif record:
             store.write(record._replace(copies=tuple(others)))
-    store.call(f"{KV}.Delete", changes=True, key=store.report_key(node))
+    store.do(calls.delete(store.report_key(node), prefix=False))
     if copy is None:
         return f"removed {name} from {node}"
     _uninstall(copy)
@@ -196,8 +196,8 @@ def _survey(store: Store, record: Record) -> tuple[Disk, str, dict[str, bool]]:
     """Return the disk with fresh reports, this node's name, and whether each member responds."""
     found, status = survey(store.session)
     reports = found[store.name].reports if store.name in found else {}
-    members = {each["name"]: each["reachable"] for each in status["members"]}
-    return Disk(record, reports, store.cluster), status["node"], members
+    members = {member.name: member.reachable for member in status.members}
+    return Disk(record, reports, store.cluster), status.node, members
 
 
 def connects(copy: Copy, clock: Clock) -> bool:

@@ -30,9 +30,9 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.base.plain_files import names_in, numbers_in, remove, replace_file, text_of
 from raftd.ha.disk.clock import Clock
 from raftd.workloads import disk_rules as rules
+from raftd.workloads import stored_json
 from raftd.workloads.disk_rules import View
 from raftd.workloads.disks import Record, decode_record
-from raftd.workloads.services import fields
 
 SAVED, RUN, STATUS, SYS = "/etc/raftd/disks", "/run/raftd-disk", "/proc/drbd", "/sys"
 _CONNECTED = ("Connected", "Sync", "StartingSync", "PausedSync", "WFBitMap", "WFSync", "Verify")
@@ -125,7 +125,7 @@ class Copy(NamedTuple):
 def find(name: str) -> Copy | None:
     """Return this host's copy, or None if its settings are missing or invalid."""
     text = text_of(f"{SAVED}/{name}.json")
-    own, record = fields(Copy()._asdict(), text), decode_record(text)
+    own, record = stored_json.valid_fields(Copy, text), decode_record(text)
     own.setdefault("stable_device", "")
     is_complete = len(own) == len(Copy._fields) - 1 and own["name"] == name
     return Copy(**own, record=record) if record and is_complete else None

@@ -13,9 +13,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from importlib import import_module
 
-from raftd.client.protocol import KV, LEASES
+from raftd.client import calls
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster.encoding import wire
 from raftd.ha.disk import directory, nfs, nfs_review, release, users
 from raftd.ha.disk.copy import Copy, find, locked
 from raftd.ha.disk.device_names import is_same, stable_name
@@ -257,12 +256,12 @@ class Replica:
         store = self._store
         try:
             if not self._lease:
-                self._lease = store.call(f"{LEASES}.Grant", ttl_ms=int(TTL_S * 1000))["lease"]
+                self._lease = store.do(calls.grant(TTL_S)).id
             elif self._take_turn("renew", IDLE_S):
-                store.call(f"{LEASES}.KeepAlive", lease=self._lease)
+                store.do(calls.keep_alive(self._lease))
             if self._report != self._published:
-                key, value = store.report_key(self._copy.node), disks.encode(self._report).encode()
-                store.call(f"{KV}.Put", key=key, value=wire(value), lease=self._lease)
+                key = store.report_key(self._copy.node)
+                store.do(calls.put(key, disks.encode(self._report), self._lease))
                 self._published = self._report
         except Failure:
             self._lease, self._published = 0, None

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from raftd.client.protocol import KV
+from raftd.client.values import Delete
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
+from raftd.ha.cluster import conditional
 from raftd.ha.cluster.keys import below, revisions
 from raftd.ha.cluster.survey import units
 from raftd.ha.disk.store import Store
@@ -35,11 +36,7 @@ def separate(store: Store, unit: str, confirm: Callable[[str], None]) -> str:
         loss += f" {host} has no running agent: if one starts there with the disk, it undoes this."
     confirm(loss)
     _check_unused(store, unit)  # An agent may have begun to use the disk during the confirmation.
-    entry_is_unchanged = [{"key": key, "modified": item["modified"]}]
-    reply = store.call(
-        f"{KV}.Txn", changes=True, compare=entry_is_unchanged, then=[{"delete": key}]
-    )
-    if not reply["succeeded"]:
+    if not conditional.write(store.session, {key: item.modified}, Delete(key)):
         refuse(f"a host has just used {name} for {unit}: check `raftctl units`, and try again")
     return f"{unit} no longer needs the disk {name}, which keeps its data"
 

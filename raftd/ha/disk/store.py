@@ -1,17 +1,17 @@
-"""`Store` reads and writes the record of one disk.
-
-Writes stall while a handler starts, so this module does not load the typed client library.
-"""
+"""`Store` reads and writes the record of one disk."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from typing import TypeVar
 
-from raftd.client.protocol import KV, NODE
+from raftd.client import calls
+from raftd.client.calls import Call
+from raftd.client.values import Delete, Put
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
-from raftd.ha.cluster.encoding import from_wire, wire
+from raftd.ha.cluster import conditional, node_calls
 from raftd.ha.cluster.session import Session
 from raftd.ha.disk.clock import Clock
 from raftd.ha.disk.copy import Copy
@@ -19,6 +19,8 @@ from raftd.workloads import disks
 from raftd.workloads.disk_rules import Rule
 from raftd.workloads.disks import Record
 from raftd.workloads.keys import DISKS, REPLICAS
+
+T = TypeVar("T")
 
 _TIMEOUT_S = 3.0
 
@@ -32,9 +34,9 @@ class Store:
         self.name = name
         self.cluster = ""
         """The cluster's id. It is read again for each connection, because a restore changes it."""
-        self._key = wire(f"{DISKS}{name}".encode())
-        self._unchanged: dict[str, object] = {}
-        """The condition that the record is still as `read` has last found it."""
+        self._key = DISKS + name
+        self._revision = conditional.ABSENT
+        """The revision of the record that `read` has last found."""
 
     @staticmethod
     def of(copy: Copy, clock: Clock) -> Store:
@@ -42,10 +44,15 @@ class Store:
         session.socket, session.timeout = copy.socket, _TIMEOUT_S
         return Store(session, copy.name, clock)
 
-    def call(self, method: str, *, changes: bool = False, **parameters: object) -> dict[str, Any]:
-        parameters.setdefault("timeout_ms", self.session.timeout_ms)
+    def do(self, call: Call[T]) -> T:
+        with self._reconnecting():
+            return self.session.do(call)
+
+    @contextmanager
+    def _reconnecting(self) -> Iterator[None]:
+        """After a Failure, make the next call use a new connection."""
         try:
-            return self.session.call(method, parameters, changes=changes)
+            yield
         except Failure:
             self.session.close()
             self.cluster = ""
@@ -54,13 +61,13 @@ class Store:
     def read(self) -> Record | None:
         """Read the record linearizably, and remember its revision for `write`."""
         if not self.cluster:
-            self.cluster = self.call(f"{NODE}.GetStatus", timeout_ms=20)["status"]["cluster_id"]
-        for item in self.call(f"{KV}.Range", prefix=self._key, limit=1)["items"]:
-            if item["key"] == self._key:
-                self._unchanged = {"modified": item["modified"]}
-                return disks.decode_record(from_wire(item["value"]))
-        self._unchanged = {"absent": True}
-        return None
+            self.cluster = self.do(node_calls.status(peer_timeout_ms=20)).cluster_id
+        item = self.do(calls.get(self._key, None, stale=False))
+        if item is None:
+            self._revision = conditional.ABSENT
+            return None
+        self._revision = item.modified
+        return disks.decode_record(item.value)
 
     def read_for(self, copy: Copy) -> Record:
         """Read the record that applies to `copy`."""
@@ -74,24 +81,18 @@ class Store:
 
     def write(self, record: Record) -> None:
         """Replace the record, unless it has changed since the last `read`."""
-        change = {"put": self._key, "value": wire(disks.encode(record).encode())}
-        self._commit([], [change])
+        self._commit({self._key: self._revision}, Put(self._key, disks.encode(record)))
 
     def delete(self, entries: Mapping[str, int]) -> None:
         """Delete the record together with the keys in `entries`, which maps each to the revision
         at which it was last changed. Delete nothing if one of them has changed since."""
-        conditions = []
-        deletions = [{"delete": self._key}]
-        for name, modified in entries.items():
-            key = wire(name.encode())
-            conditions.append({"key": key, "modified": modified})
-            deletions.append({"delete": key})
-        self._commit(conditions, deletions)
+        revisions = {self._key: self._revision, **entries}
+        self._commit(revisions, Delete(self._key), *map(Delete, entries))
 
-    def _commit(self, conditions: Sequence[object], changes: Sequence[object]) -> None:
-        """Make the changes if the conditions hold, and the record is as `read` has found it."""
-        compare = [{"key": self._key, **self._unchanged}, *conditions]
-        if not self.call(f"{KV}.Txn", changes=True, compare=compare, then=changes)["succeeded"]:
+    def _commit(self, revisions: Mapping[str, int], *changes: Put | Delete) -> None:
+        with self._reconnecting():
+            is_written = conditional.write(self.session, revisions, *changes)
+        if not is_written:
             message = f"the state of the disk {self.name} has just changed: try again"
             raise Failure(message, ExitCode.COMPARE_FAILED)
 
@@ -117,4 +118,4 @@ class Store:
         return allows, record
 
     def report_key(self, node: str) -> str:
-        return wire(f"{REPLICAS}{self.name}/{node}".encode())
+        return f"{REPLICAS}{self.name}/{node}"

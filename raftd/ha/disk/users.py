@@ -1,14 +1,9 @@
-"""Records which services use a disk (see raftd.workloads.disk_users). Functions raise Failure.
-
-A failover waits for `record`, so this module does not load the typed client library.
-"""
+"""Records which services use a disk (see raftd.workloads.disk_users). Functions raise Failure."""
 
 from __future__ import annotations
 
-from typing import Any
-
-from raftd.client.protocol import KV
-from raftd.ha.cluster.encoding import from_wire, wire
+from raftd.client import calls
+from raftd.client.values import Item
 from raftd.ha.disk.store import Store
 from raftd.ha.local.files import Files
 from raftd.ha.systemd.unit import query
@@ -39,15 +34,14 @@ def record(store: Store, *, promotes: bool = False) -> list[str]:
         disks_of_set = disks_in(members)
         recorded = {}
         if item:
-            recorded[name] = from_wire(item["value"]).decode(errors="replace")
+            recorded[name] = item.value.decode(errors="replace")
         if name in disk_users.lacking(disks_of_set, recorded):
-            store.call(f"{KV}.Put", changes=True, key=key, value=wire(disks_of_set[name].encode()))
+            store.do(calls.put(key, disks_of_set[name], None))
             written.append(unit)
     return written
 
 
-def entry(store: Store, unit: str) -> tuple[str, dict[str, Any] | None]:
-    """Return the encoded key of a unit's entry, and its item if it exists."""
-    key = wire(f"{keys.disks_of(unit)}{store.name}".encode())
-    items = store.call(f"{KV}.Range", prefix=key, limit=1)["items"]
-    return key, next((each for each in items if each["key"] == key), None)
+def entry(store: Store, unit: str) -> tuple[str, Item | None]:
+    """Return the key of a unit's entry, and its item if it exists."""
+    key = keys.disks_of(unit) + store.name
+    return key, store.do(calls.get(key, None, stale=False))

@@ -18,26 +18,25 @@ import os
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 from raftd import job_host
 from raftd.boot_id import compact_boot_id
-from raftd.client.protocol import KV, LEASES
+from raftd.client import calls
+from raftd.client.values import Put
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster import encoding
+from raftd.ha.cluster import conditional
 from raftd.ha.cluster.session import Session
 from raftd.ha.jobs import losses, own_service, periods
-from raftd.ha.jobs.history import key_of, last_run
+from raftd.ha.jobs.history import last_run
 from raftd.ha.jobs.own_service import Cause
 from raftd.ha.jobs.permits import Permits, Start
+from raftd.reports import ClusterStatus
 from raftd.workloads import clocks, jobs
 from raftd.workloads.jobs import Run
 from raftd.workloads.keys import JOBS
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Status
 
 T = TypeVar("T")
 
@@ -133,7 +132,7 @@ class Job:
             raise Failure("its last run has no result")
         now_ms = self._time_ms(losses.Losses(self._session).status)
         ttl_ms = max(0, last.period_began_ms + last.every_ms - now_ms) + _SKEW_MS
-        lease = self._session.call(f"{LEASES}.Grant", {"ttl_ms": ttl_ms})["lease"]
+        lease = self._session.do(calls.grant(ttl_ms / 1000)).id
         self._replace(last, last, lease=lease)
 
     def _new_run(self, run_id: str, cause: Cause, *, waits: bool) -> Run:
@@ -184,11 +183,11 @@ class Job:
                 self._session.close()
             time.sleep(_PAUSE_S)
 
-    def _time_ms(self, status: Status) -> int:
+    def _time_ms(self, status: ClusterStatus) -> int:
         """Return the cluster's current time."""
         own_ms = time.time_ns() // 1_000_000
-        leader = status.get("leader")
-        offsets_ms = {member["name"]: member.get("clock_ms") for member in status["members"]}
+        leader = status.leader
+        offsets_ms = {member.name: member.clock_ms for member in status.members}
         ahead_ms = offsets_ms.get(leader or "")  # how far the leader's clock is ahead of this one
         if ahead_ms is None:
             raise Failure("no quorum: this node has no known leader", ExitCode.NO_QUORUM)
@@ -214,15 +213,12 @@ class Job:
         """Return whether two clocks differ by at most a tenth of the period."""
         return abs(difference_ms) * 10 <= self._every_ms
 
-    def _replace(self, last: Run | None, run: Run, **options: int) -> bool:
+    def _replace(self, last: Run | None, run: Run, lease: int | None = None) -> bool:
         """Store `run`. Return False instead if the key has changed since `last` was read."""
-        key = key_of(self._name)
-        parameters = {
-            "compare": [{"key": key, "modified": 0 if last is None else last.revision}],
-            "then": [{"put": key, "value": encoding.wire(jobs.encode(run)), **options}],
-            "timeout_ms": self._session.timeout_ms,
-        }
-        return self._session.call(f"{KV}.Txn", parameters, changes=True)["succeeded"] is True
+        key = JOBS + self._name
+        revision = conditional.ABSENT if last is None else last.revision
+        put = Put(key, jobs.encode(run), lease=lease)
+        return conditional.write(self._session, {key: revision}, put)
 
 
 def check_start_time(name: str, last: Run, now_ms: int, every_ms: int) -> None:
@@ -281,6 +277,5 @@ def _in_period_of(last: Run | None, run: Run) -> Run:
     )
 
 
-def _is_drained(status: Status) -> bool:
-    members = status["members"]
-    return any(member["name"] == status["node"] and member.get("drained") for member in members)
+def _is_drained(status: ClusterStatus) -> bool:
+    return any(member.name == status.node and member.drained for member in status.members)

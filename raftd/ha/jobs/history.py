@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-from raftd.client.protocol import KV
+from raftd.client import calls
+from raftd.client.values import Event
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster import encoding, keys
+from raftd.ha.cluster import conditional, keys
 from raftd.ha.cluster.session import Session
 from raftd.workloads import jobs
 from raftd.workloads.jobs import Run
 from raftd.workloads.keys import JOBS
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Event
 
 
 class NotAJob(Failure):
@@ -22,14 +18,15 @@ class NotAJob(Failure):
 
 def last_run(session: Session, name: str) -> Run | None:
     """Return the job's last run, or None if it has never run or its key was deleted."""
-    events = _history(session, name, 1)
-    return _run(name, events[0]) if events else None
+    event = conditional.last_change(session, JOBS + name)
+    return None if event is None else _run(name, event)
 
 
 def last_runs(session: Session, name: str, count: int) -> list[Run]:
     """Return up to `count` runs that are still in the key's history, newest first."""
+    history = session.do(calls.history(JOBS + name, prefix=False, before=None, limit=3 * count))
     runs: dict[str, Run] = {}
-    for event in _history(session, name, 3 * count):
+    for event in history.events:
         run = _run(name, event)
         if run is not None:
             runs.setdefault(run.id, run)  # its end is newer than its claim
@@ -41,25 +38,13 @@ def names(session: Session) -> list[str]:
     return list(keys.below(session, JOBS))
 
 
-def _history(session: Session, name: str, count: int) -> list[Event]:
-    parameters = {"key": key_of(name), "limit": count, "timeout_ms": session.timeout_ms}
-    events: list[Event] = session.call(f"{KV}.History", parameters)["events"]
-    return events
-
-
 def _run(name: str, event: Event) -> Run | None:
     """Return the run as it was after this event, or None if the key was deleted."""
-    value = event.get("value")
-    if value is None:
+    if event.value is None:
         return None
+    assert event.node is not None and event.time_ms is not None  # None only in a watch
     try:
-        return jobs.read(
-            encoding.from_wire(value), event["node"], event["time_ms"], event["revision"]
-        )
+        return jobs.read(event.value, event.node, event.time_ms, event.revision)
     except (LookupError, ValueError):
         message = f"the key {JOBS}{name} is not a job record; remove it with `raftctl kv delete`"
         raise NotAJob(message) from None
-
-
-def key_of(name: str) -> str:
-    return encoding.wire(f"{JOBS}{name}".encode())

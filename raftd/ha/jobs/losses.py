@@ -8,20 +8,15 @@ raftd/boots/NODE, and whether it has marked the run as lost (raftd.api.auth.lost
 from __future__ import annotations
 
 from functools import cached_property
-from typing import TYPE_CHECKING
 
 from raftd import job_host
 from raftd.boot_id import compact_boot_id
-from raftd.client.protocol import NODE
-from raftd.ha.cluster import encoding, keys
+from raftd.client.values import Item
+from raftd.ha.cluster import keys, node_calls
 from raftd.ha.cluster.session import Session
+from raftd.reports import ClusterStatus
 from raftd.workloads.jobs import Run, Sighting, why_lost
 from raftd.workloads.keys import BOOTS
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Item, Status
-
-_STATUS_TIMEOUT_MS = 1000
 
 
 def is_alive(run: Run) -> bool | None:
@@ -38,10 +33,8 @@ class Losses:
         self._session = session
 
     @cached_property
-    def status(self) -> Status:
-        parameters = {"timeout_ms": _STATUS_TIMEOUT_MS}
-        status: Status = self._session.call(f"{NODE}.GetStatus", parameters)["status"]
-        return status
+    def status(self) -> ClusterStatus:
+        return self._session.do(node_calls.status())
 
     def why(self, run: Run) -> str | None:
         """Return why the run is lost, or None if it has finished or may still be running."""
@@ -50,21 +43,20 @@ class Losses:
     def _sighting(self, run: Run) -> Sighting:
         if (alive := is_alive(run)) is not None:
             return Sighting(is_alive=alive)
-        member = next((each for each in self.status["members"] if each["name"] == run.node), None)
+        member = self.status.member(run.node)
         if member is None:
             return Sighting(is_member=False)
-        silent_ms = 0 if member["reachable"] else member.get("last_contact_ms") or 0
+        silent_ms = 0 if member.reachable else member.last_contact_ms or 0
         return Sighting(silent_ms=silent_ms, boot=run.boot and self._later_boot(run))
 
     def _later_boot(self, run: Run) -> str:
-        if run.node == self.status["node"] and (boot := compact_boot_id()):
+        if run.node == self.status.node and (boot := compact_boot_id()):
             return boot
-        item = self._boots.get(f"{BOOTS}{run.node}".encode())
-        if item is None or item["modified"] < run.revision:
+        item = self._boots.get(BOOTS + run.node)
+        if item is None or item.modified < run.revision:
             return ""
-        return encoding.from_wire(item["value"]).decode(errors="replace")
+        return item.value.decode(errors="replace")
 
     @cached_property
-    def _boots(self) -> dict[bytes, Item]:
-        pages = keys.pages(self._session, BOOTS.encode())
-        return {encoding.from_wire(item["key"]): item for page in pages for item in page}
+    def _boots(self) -> dict[str, Item]:
+        return {item.key: item for item in keys.items(self._session, BOOTS)}

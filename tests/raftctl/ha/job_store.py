@@ -11,13 +11,14 @@ import pytest
 from raftctl.commands.ha import jobs
 from raftd.ha.base import programs
 from raftd.ha.base.programs import run
-from raftd.ha.cluster.encoding import from_wire
 from raftd.ha.jobs import claims, drop_in, own_service, permits, timers
+from raftd.state_machine.kv.queries import Event
 from tests.raftctl.clock import Clock
-from tests.raftd.client.answers import base64, event, item
 from tests.support import canned
 from tests.support.fake_daemon import AnswerTable, Error, InProcessDaemon, Parameters
+from tests.support.key_store import KeyStore
 
+KEY = "raftd/jobs/backup"
 CLAIM = ("once", "backup", "--every", "1h")
 HOUR_MS = 3_600_000
 OTHER_RUN = {"run": "other", "every_ms": HOUR_MS}
@@ -26,51 +27,37 @@ UNKNOWN = Error("io.raftd.KV.OutcomeUnknown", {"reason": "silence"})
 NO_QUORUM = Error("io.raftd.KV.NoQuorum", {"reason": "no leader"})
 
 
-class Store:
-    """One key, as a cluster has it. The leader's clock is `ahead_ms` ahead of this host's."""
+class JobStore(KeyStore):
+    """A cluster with the job "backup". The leader's clock is `ahead_ms` ahead of this host's."""
 
     def __init__(self, daemon: AnswerTable, clock: Clock) -> None:
+        super().__init__(daemon)
         self.clock = clock
         self.ahead_ms: int | None = 0
         self.others_ahead_ms: tuple[int, ...] = ()
-        self.events: list[dict[str, Any]] = []
-        daemon.answers["Range"] = self.range
-        daemon.answers.update(History=self.history, Txn=self.txn, GetStatus=self.status)
+        self.node = "node2"
+        self.now_ms = lambda: self.clock.ms + (self.ahead_ms or 0)
+        daemon.answers["GetStatus"] = self.status
 
-    def put(self, value: str | None) -> None:
-        revision = len(self.events) + 7
-        now_ms = self.clock.ms + (self.ahead_ms or 0)
-        new = event(revision, "raftd/jobs/backup", value) | {"time_ms": now_ms, "node": "node2"}
-        self.events.insert(0, new)
+    @property
+    def changes(self) -> tuple[Event, ...]:
+        """The changes of the job's key, newest first."""
+        return self.events(KEY)
+
+    def put(self, value: str | None, node: str = "") -> None:
+        self.set(KEY, value, node=node)
+
+    def attribute_to(self, node: str) -> None:
+        """Repeat the last change of the job's key, as if `node` had received it."""
+        self.set(KEY, self.get(KEY), node=node, time_ms=self.changes[0].time_ms)
 
     def record(self) -> dict[str, Any]:
-        """The current value of the key."""
-        return json.loads(from_wire(self.events[0]["value"]))
+        """The current value of the job's key."""
+        return json.loads(self.get(KEY) or "")
 
-    def history(self, asked: Parameters) -> Parameters:
-        return {"events": self.events[: asked["limit"]], "more": False, "trimmed": 0}
-
-    def range(self, asked: Parameters) -> Parameters:
-        is_for_jobs = from_wire(asked["prefix"]) == b"raftd/jobs/"
-        return {"items": [item("raftd/jobs/backup")] if is_for_jobs else [], "more": False}
-
-    def txn(self, asked: Parameters) -> Parameters:
-        (put,) = asked["then"]
-        assert put["put"] == base64("raftd/jobs/backup")
-        assert all(compare["key"] == put["put"] for compare in asked["compare"])
-        exists = bool(self.events) and self.events[0]["value"] is not None
-        unchanged = {"key": put["put"], "modified": self.events[0]["revision"] if exists else 0}
-        succeeded = all(compare == unchanged for compare in asked["compare"])
-        if succeeded:
-            self.put("")
-            self.events[0]["value"] = put["value"]
-        return {"succeeded": succeeded, "revision": 0, "failed": [], "results": []}
-
-    def txn_after_another_claim(self, asked: Parameters) -> Parameters:
-        """Apply a transaction, but let another host claim the next run before the first one."""
-        if self.record()["run"] != OTHER_RUN["run"]:
-            self.put(json.dumps(OTHER_RUN))
-        return self.txn(asked)
+    def lose_next_race(self) -> None:
+        """Let another host claim a run just before the next transaction."""
+        self.before_transaction(lambda: self.put(json.dumps(OTHER_RUN)))
 
     def status(self, _: Parameters) -> Parameters:
         clocks = {"node2": self.ahead_ms}
@@ -121,5 +108,5 @@ def clock(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Clock:
 
 
 @pytest.fixture
-def store(fake_node: InProcessDaemon, clock: Clock) -> Store:
-    return Store(fake_node, clock)
+def store(fake_node: InProcessDaemon, clock: Clock) -> JobStore:
+    return JobStore(fake_node, clock)

@@ -40,9 +40,9 @@ def device(host, daemon, monkeypatch):
 @pytest.fixture
 def refusal(raftctl, host, device):
     def run(words=ADD):
-        revision = host.revision
+        revision = host.store.revision
         result = raftctl("disks", *words.format(device).split())
-        assert (result.code, host.revision) == (6, revision), result.err
+        assert (result.code, host.store.revision) == (6, revision), result.err
         assert not any(map(_CHANGES.search, host.commands))
         return " ".join(result.err.split())
 
@@ -66,7 +66,7 @@ def test_add_creates_only_missing_or_unfinished_metadata(raftctl, host, device, 
         ({"show all": 'disk "DEVICE";'}, "belongs to another DRBD resource"),
         ({"show all": "resource shop {\n}"}, "raftd did not create"),
         ({"show all": "address ipv4 192.0.2.1:7788;"}, "uses port 7788"),
-        ({"FragmentPath": "/none/srv-shop.mount"}, "already defines a mount"),
+        ({"FragmentPath": "FragmentPath=/none/srv-shop.mount"}, "already defines a mount"),
     ],
 )
 def test_add_leaves_existing_data_and_resources_alone(refusal, host, device, outputs, reason):

@@ -7,7 +7,6 @@ import pytest
 
 from raftctl.parsing.completion import _disk_users
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster.encoding import from_wire
 from raftd.ha.cluster.session import Session
 from raftd.ha.disk import copy as copies
 from raftd.ha.disk import separating, users
@@ -29,16 +28,11 @@ SEPARATE = ("disks", "separate", "shop", "app", "--yes")
 
 @pytest.fixture(autouse=True)
 def cluster(daemon, tmp_path, monkeypatch):
-    def txn(asked):
-        for each in asked["then"]:
-            cluster.keys.pop(from_wire(each["delete"]).decode())
-        return {"succeeded": True, "revision": 42, "failed": [], "results": []}
-
     monkeypatch.setattr(files, "TOP", str(tmp_path))
     for name in ("RUN", "SAVED"):
         monkeypatch.setattr(copies, name, str(tmp_path))
     monkeypatch.setattr("raftctl.commands.ha.disks.os", SimpleNamespace(geteuid=lambda: 0))
-    cluster, daemon.answers["Txn"] = Cluster(daemon), txn
+    cluster = Cluster(daemon)
     cluster.units = {APP: [("node1", "waits")]}
     cluster.keys = {KEY: disks.encode(RECORD), ENTRY: "at start", f"{ENTRY}2": "at start"}
     report(cluster, Report(units=(APP,)))

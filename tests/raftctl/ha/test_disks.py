@@ -63,9 +63,12 @@ def test_no_command_destroys_a_good_copy_or_acts_unconfirmed(raftctl, host):
         if view.is_connected and choose.random() < 0.3:
             view = view._replace(disk=rules.INCONSISTENT, peer_disk=rules.INCONSISTENT)
         host.arrange(view, current, peer)
-        command, before = choose.choice(["use", "use --mkfs", "discard", "remove"]), host.revision
+        command, before = (
+            choose.choice(["use", "use --mkfs", "discard", "remove"]),
+            host.store.revision,
+        )
         assert raftctl("disks", *command.split(), "shop", *["--yes"] * yes).code in {0, 6}
-        if not host.commands and host.revision == before:
+        if not host.commands and host.store.revision == before:
             continue
         done.add(command)
         is_listed = "node1" in (current or ())

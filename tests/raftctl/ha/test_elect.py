@@ -9,10 +9,8 @@ import shlex
 import signal
 import subprocess
 import threading
-from binascii import a2b_base64
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -21,11 +19,11 @@ from raftd.ha.agent.queue import Queue
 from raftd.ha.local import files, settings
 from raftd.ha.local.host import Host
 from raftd.ha.systemd.unit import Unit, full_name, read, service_for
+from raftd.workloads.keys import DRAINED, MOVES, place_of
 from raftd.workloads.status import Status
 from tests.raftctl.conftest import Raftctl
-from tests.raftd.client.answers import base64
-from tests.support import canned
-from tests.support.fake_daemon import FakeDaemon, Parameters
+from tests.support.fake_daemon import FakeDaemon
+from tests.support.key_store import KeyStore
 from tests.support.paths import REPOSITORY
 
 APP = (
@@ -207,55 +205,17 @@ def test_a_unit_is_stopped_if_raftctl_was_killed_and_perhaps_does_not_start_agai
 # ---- Queue
 
 
-class Store:
+@pytest.fixture
+def store(daemon: FakeDaemon) -> KeyStore:
     """node1 has the lock with lease 1, and node2 waits with lease 2."""
-
-    def __init__(self, daemon: FakeDaemon) -> None:
-        self.move_request: str | None = None
-        self.drained: list[str] = []
-        self.written: list[Any] = []
-        daemon.answers.update(Locks=self.locks, Get=self.get, Range=self.range)
-        daemon.answers.update(Put=self.write, Txn=self.write)
-
-    def locks(self, asked: Parameters) -> Parameters:
-        return {
-            "claims": [
-                {
-                    "lock": asked["lock"],
-                    "lease": number,
-                    "node": f"node{number}",
-                    "process": base64(Status.WAITS),
-                    "since_ms": 0,
-                }
-                for number in (1, 2)
-            ]
-        }
-
-    def get(self, asked: Parameters) -> Parameters:
-        key = a2b_base64(asked["key"])
-        return {
-            "item": None
-            if self.move_request is None
-            else canned.item(key, self.move_request.encode())
-        }
-
-    def range(self, _: Parameters) -> Parameters:
-        items = [canned.item(f"raftd/drained/{each}".encode(), b"") for each in self.drained]
-        return {"items": items, "more": False, "revision": 42}
-
-    def write(self, asked: Parameters) -> Parameters:
-        self.written.append(asked)
-        txn = {"succeeded": True, "failed": [], "results": []}
-        return {"revision": 43, "existed": True, **txn}
+    store = KeyStore(daemon)
+    for lease in (1, 2):
+        store.set(place_of("app.service", lease), Status.WAITS)
+    return store
 
 
 @pytest.fixture
-def store(daemon: FakeDaemon) -> Store:
-    return Store(daemon)
-
-
-@pytest.fixture
-def queue(store: Store) -> Iterator[Queue]:
+def queue(store: KeyStore) -> Iterator[Queue]:
     queue = Queue("app.service", None, None)
     yield queue
     queue.close()
@@ -284,14 +244,17 @@ class Held(QueuePlace):
     ],
 )
 def test_the_holder_finds_its_successor_in_the_store(store, queue, move_request, drained, expected):
-    store.move_request, store.drained = move_request, drained
+    store.set(f"{MOVES}app.service", move_request)
+    for node in drained:
+        store.set(DRAINED + node, "")
     placement = queue.placement(Held(), uses_preferences=False)
     assert placement.successor(1, Status.WAITS, is_last_resort=False) == expected
 
 
-def test_a_new_state_is_written_once(store: Store, queue: Queue) -> None:
+def test_a_new_state_is_written_once(store: KeyStore, queue: Queue) -> None:
+    before = store.revision
     queue.publish_status(Held(), Status.WAITS)
-    assert store.written == []
+    assert store.revision == before
     queue.publish_status(Held(), Status.RUNS)
-    ((put,),) = (each["then"] for each in store.written)
-    assert (a2b_base64(put["put"]), put["lease"]) == (b"raftd/units/app.service/1", 1)
+    place = store.item(place_of("app.service", 1))
+    assert (place.value.decode(), place.lease, store.revision) == (Status.RUNS, 1, before + 1)

@@ -27,13 +27,9 @@ class Partitioned(Cluster):
         self._fake_node = fake_node
         self.status = canned.healthy()
         self.status["members"][0] = canned.unknown("node1", last_contact_ms=5000)
-        self.status["findings"] = [{"code": "link-down", "subject": "node1", "cause": "firewall"}]
+        self.status["findings"] = [canned.finding("link-down", "node1", "firewall")]
         self.report(1, units=(UNIT,))
-        fake_node.answers.update(
-            GetStatus=lambda _: {"status": self.status},
-            Close={"existed": True},
-            Txn={"succeeded": True, "revision": 44, "failed": [], "results": []},
-        )
+        fake_node.answers["GetStatus"] = lambda _: {"status": self.status}
 
     def report(self, lease, **fields):
         self.keys[report_of(UNIT, lease)] = agents.encode(agents.Report(agents.RUNNING, **fields))
@@ -181,7 +177,7 @@ def test_an_undrain_on_the_partitioned_host_warns_about_an_unseen_request(
 ):
     no_quorum = Error("io.raftd.KV.NoQuorum", {"reason": "nothing was done"})
     fake_node.answers["Range"] = lambda asked: (
-        cluster.range(asked) if asked.get("stale") else no_quorum
+        cluster.store.answers["Range"](asked) if asked.get("stale") else no_quorum
     )
     result = raftctl("undrain")
     assert result.code == 0

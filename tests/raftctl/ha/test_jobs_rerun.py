@@ -101,10 +101,10 @@ def test_a_permit_expires(raftctl, store, starts, age_ms, runs):
     assert starts() == runs
 
 
-def test_a_concurrent_claim_of_another_host_ends_the_permit(raftctl, fake_node, store, starts):
+def test_a_concurrent_claim_of_another_host_ends_the_permit(raftctl, store, starts):
     starts()
     raftctl(*RERUN)
-    fake_node.answers["Txn"] = store.txn_after_another_claim
+    store.lose_next_race()
     assert not starts()
 
 
@@ -128,7 +128,7 @@ def test_a_permit_survives_a_start_without_a_quorum(raftctl, fake_node, store, s
     raftctl(*RERUN)
     fake_node.answers["Txn"] = NO_QUORUM
     assert raftctl(*NIGHTLY).code == ExitCode.CANNOT_TELL
-    fake_node.answers["Txn"] = store.txn
+    fake_node.answers["Txn"] = store.answers["Txn"]
     assert starts()
 
 
@@ -177,7 +177,7 @@ def test_a_restart_of_a_later_regular_start_is_regular(raftctl, fake_node, store
     fake_node.answers["Txn"] = NO_QUORUM
     with pytest.raises(AssertionError, match="no quorum"):
         service_starts(restarts=0, status=0)
-    fake_node.answers["Txn"] = store.txn
+    fake_node.answers["Txn"] = store.answers["Txn"]
     assert service_starts(restarts=1, status=0)
 
 
@@ -204,8 +204,7 @@ def test_no_permit_is_granted_during_a_run(raftctl, store, permit_file):
 
 
 def test_a_lost_run_can_be_repeated(raftctl, store, starts):
-    store.put(json.dumps(OTHER_RUN))
-    store.events[0]["node"] = "removed"
+    store.put(json.dumps(OTHER_RUN), node="removed")
     assert "first check that it has stopped on removed" in raftctl(*RERUN).text
     assert starts()
     assert "lost: it was repeated" in raftctl("jobs", "backup").text
@@ -216,7 +215,7 @@ def test_no_permit_is_granted_without_a_quorum_or_to_other_users(
 ):
     fake_node.answers["History"] = NO_QUORUM
     assert raftctl(*RERUN).code == ExitCode.NO_QUORUM
-    fake_node.answers["History"] = store.history
+    fake_node.answers["History"] = store.answers["History"]
     other_user = os.geteuid() + 1
     monkeypatch.setattr(os, "geteuid", lambda: other_user)
     assert raftctl(*RERUN).code == ExitCode.NOT_PERMITTED
@@ -253,7 +252,7 @@ def test_a_job_is_overdue_after_the_chosen_time(raftctl, store, starts, options,
 
 def test_overdue_must_exceed_the_period(raftctl, store):
     done = raftctl(*NIGHTLY, "--overdue", "20h")
-    assert (done.code, store.events) == (ExitCode.CANNOT_TELL, [])
+    assert (done.code, store.changes) == (ExitCode.CANNOT_TELL, ())
     assert "--overdue must be longer than the period of 20h" in done.err
 
 

@@ -19,7 +19,7 @@ from raftd.ha.base import programs
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.jobs import drop_in
 from tests.raftctl.conftest import Raftctl
-from tests.raftctl.ha.job_store import CLAIM, HOUR_MS, NO_QUORUM, UNKNOWN, Store, clock, store
+from tests.raftctl.ha.job_store import CLAIM, HOUR_MS, NO_QUORUM, UNKNOWN, JobStore, clock, store
 from tests.raftd.client.answers import event
 from tests.support import canned
 from tests.support.fake_daemon import Error, InProcessDaemon, Parameters, Raw
@@ -27,16 +27,16 @@ from tests.support.fake_daemon import Error, InProcessDaemon, Parameters, Raw
 __all__ = ["clock", "store"]
 
 
-def test_only_the_first_host_runs_the_job(raftctl: Raftctl, store: Store) -> None:
+def test_only_the_first_host_runs_the_job(raftctl: Raftctl, store: JobStore) -> None:
     assert raftctl(*CLAIM) == (0, b"", "")
     other = raftctl(*CLAIM)
     assert other.code == ExitCode.NOT_DUE
     assert other.err == "raftctl: backup is not due: node2 ran it at 2025-11-23T15:25:24Z\n"
-    assert len(store.events) == 1
+    assert len(store.changes) == 1
 
 
 def test_a_job_is_due_again_when_its_period_is_over_by_the_leaders_clock(
-    raftctl: Raftctl, store: Store
+    raftctl: Raftctl, store: JobStore
 ) -> None:
     raftctl(*CLAIM)
     store.ahead_ms = -5000
@@ -46,7 +46,7 @@ def test_a_job_is_due_again_when_its_period_is_over_by_the_leaders_clock(
     assert raftctl(*CLAIM).code == 0
 
 
-def test_early_runs_do_not_add_up(raftctl: Raftctl, store: Store) -> None:
+def test_early_runs_do_not_add_up(raftctl: Raftctl, store: JobStore) -> None:
     minutes = []
     for minute in range(0, 300, 3):
         store.clock.ms = canned.NOW_MS + minute * 60_000
@@ -56,20 +56,20 @@ def test_early_runs_do_not_add_up(raftctl: Raftctl, store: Store) -> None:
 
 
 def test_the_period_counts_from_the_start_of_a_run_and_not_from_its_end(
-    raftctl: Raftctl, store: Store, monkeypatch: pytest.MonkeyPatch
+    raftctl: Raftctl, store: JobStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("INVOCATION_ID", "abc")
     raftctl(*CLAIM)
     store.clock.ms += HOUR_MS // 2
     raftctl(*CLAIM, "--ended")
     store.clock.ms += HOUR_MS // 2
-    assert len(store.events) == 2
+    assert len(store.changes) == 2
     assert raftctl(*CLAIM).code == 0
 
 
 @pytest.mark.parametrize("has_run", [False, True])
 def test_only_one_of_two_concurrent_claims_succeeds(
-    raftctl: Raftctl, store: Store, fake_node: InProcessDaemon, has_run: bool
+    raftctl: Raftctl, store: JobStore, fake_node: InProcessDaemon, has_run: bool
 ) -> None:
     """The other host claims the run after this host has read the job's key."""
     if has_run:
@@ -77,38 +77,38 @@ def test_only_one_of_two_concurrent_claims_succeeds(
         store.clock.ms += HOUR_MS
 
     def history(asked: Parameters) -> Parameters:
-        fake_node.answers["History"] = store.history
-        seen = store.history(asked)
+        fake_node.answers["History"] = store.answers["History"]
+        seen = store.answers["History"](asked)
         store.put('{"run": "other", "every_ms": 3600000}')
         return seen
 
     fake_node.answers["History"] = history
     assert raftctl(*CLAIM).code == ExitCode.NOT_DUE
-    assert len(store.events) == 1 + has_run
+    assert len(store.changes) == 1 + has_run
 
 
 @pytest.mark.parametrize("is_done", [True, False])
 def test_a_claim_whose_response_was_lost_counts_once(
-    raftctl: Raftctl, store: Store, fake_node: InProcessDaemon, is_done: bool
+    raftctl: Raftctl, store: JobStore, fake_node: InProcessDaemon, is_done: bool
 ) -> None:
     def lossy(asked: Parameters) -> Error:
-        fake_node.answers["Txn"] = store.txn
+        fake_node.answers["Txn"] = store.answers["Txn"]
         if is_done:
-            store.txn(asked)
+            store.answers["Txn"](asked)
         return UNKNOWN
 
     fake_node.answers["Txn"] = lossy
     assert raftctl(*CLAIM).code == 0
-    assert len(store.events) == 1
+    assert len(store.changes) == 1
     assert raftctl(*CLAIM).code == ExitCode.NOT_DUE
 
 
 def test_an_election_only_delays_a_claim(
-    raftctl: Raftctl, store: Store, fake_node: InProcessDaemon
+    raftctl: Raftctl, store: JobStore, fake_node: InProcessDaemon
 ) -> None:
     def history(asked: Parameters) -> Parameters | Error:
         is_over = store.clock.ms >= canned.NOW_MS + 20_000
-        return store.history(asked) if is_over else NO_QUORUM
+        return store.answers["History"](asked) if is_over else NO_QUORUM
 
     fake_node.answers["History"] = history
     assert raftctl(*CLAIM).code == 0
@@ -116,7 +116,7 @@ def test_an_election_only_delays_a_claim(
 
 @pytest.mark.parametrize(("every", "limit_s"), [("100s", 10), ("1h", 30)])
 def test_a_job_waits_for_a_quorum_for_a_tenth_of_its_period_up_to_30_seconds(
-    raftctl: Raftctl, store: Store, fake_node: InProcessDaemon, every: str, limit_s: int
+    raftctl: Raftctl, store: JobStore, fake_node: InProcessDaemon, every: str, limit_s: int
 ) -> None:
     fake_node.answers["History"] = NO_QUORUM
     assert raftctl("once", "backup", "--every", every).code == ExitCode.CANNOT_TELL
@@ -126,7 +126,7 @@ def test_a_job_waits_for_a_quorum_for_a_tenth_of_its_period_up_to_30_seconds(
 
 @pytest.mark.parametrize("ahead_ms", [HOUR_MS // 10 + 1, -HOUR_MS // 10 - 1])
 def test_a_claim_fails_if_the_clocks_differ_by_more_than_a_tenth_of_the_period(
-    raftctl: Raftctl, store: Store, ahead_ms: int
+    raftctl: Raftctl, store: JobStore, ahead_ms: int
 ) -> None:
     raftctl(*CLAIM)
     store.ahead_ms = ahead_ms
@@ -147,7 +147,7 @@ def test_a_claim_fails_if_the_clocks_differ_by_more_than_a_tenth_of_the_period(
     ],
 )
 def test_the_leaders_clock_counts_only_if_most_others_agree(
-    raftctl: Raftctl, store: Store, others: tuple[int, ...], code: int
+    raftctl: Raftctl, store: JobStore, others: tuple[int, ...], code: int
 ) -> None:
     """This host itself leads, and its clock was set to the wrong day."""
     store.others_ahead_ms = others
@@ -178,7 +178,7 @@ def test_a_leader_with_a_wrong_clock_neither_stops_nor_repeats_a_job(
 
 
 def test_a_run_in_the_future_fails_the_job_until_its_key_is_deleted(
-    raftctl: Raftctl, store: Store
+    raftctl: Raftctl, store: JobStore
 ) -> None:
     raftctl(*CLAIM)
     store.clock.ms -= 10 * HOUR_MS
@@ -208,7 +208,7 @@ def test_a_run_in_the_future_fails_the_job_until_its_key_is_deleted(
     ],
 )
 def test_every_error_or_invalid_response_exits_with_status_255(
-    raftctl: Raftctl, store: Store, fake_node: InProcessDaemon, method: str, answer: Any
+    raftctl: Raftctl, store: JobStore, fake_node: InProcessDaemon, method: str, answer: Any
 ) -> None:
     fake_node.answers[method] = answer
     result = raftctl(*CLAIM)
@@ -216,7 +216,7 @@ def test_every_error_or_invalid_response_exits_with_status_255(
     assert result.err.startswith("raftctl: ")
 
 
-def test_a_claim_without_a_leader_exits_with_status_255(raftctl: Raftctl, store: Store) -> None:
+def test_a_claim_without_a_leader_exits_with_status_255(raftctl: Raftctl, store: JobStore) -> None:
     raftctl(*CLAIM)
     store.ahead_ms = None
     assert raftctl(*CLAIM).code == ExitCode.CANNOT_TELL
@@ -238,16 +238,16 @@ def test_a_claim_without_a_leader_exits_with_status_255(raftctl: Raftctl, store:
     ],
 )
 def test_a_wrong_command_line_exits_with_status_255(
-    raftctl: Raftctl, store: Store, words: tuple[str, ...]
+    raftctl: Raftctl, store: JobStore, words: tuple[str, ...]
 ) -> None:
     result = raftctl("once", *words)
-    assert (result.code, store.events) == (ExitCode.CANNOT_TELL, [])
+    assert (result.code, store.changes) == (ExitCode.CANNOT_TELL, ())
     assert result.err.startswith("raftctl: ")
 
 
 @pytest.mark.system
 def test_in_a_crontab_one_host_runs_the_command_and_the_others_are_quiet(
-    raftctl: Raftctl, store: Store
+    raftctl: Raftctl, store: JobStore
 ) -> None:
     assert raftctl(*CLAIM, "--", "true").code == 0
     assert raftctl(*CLAIM, "--", "sh", "-c", "exit 5") == (0, b"", "")
@@ -256,7 +256,7 @@ def test_in_a_crontab_one_host_runs_the_command_and_the_others_are_quiet(
 
 
 def test_a_claim_without_a_command_reports_on_a_terminal_that_the_job_counts_as_run(
-    raftctl: Raftctl, store: Store
+    raftctl: Raftctl, store: JobStore
 ) -> None:
     """In scripts and crontabs, the claim prints nothing."""
     assert raftctl(*CLAIM, terminal=True).text == (
@@ -265,7 +265,7 @@ def test_a_claim_without_a_command_reports_on_a_terminal_that_the_job_counts_as_
 
 
 @pytest.mark.system
-def test_a_command_that_does_not_exist_is_a_failed_run(raftctl: Raftctl, store: Store) -> None:
+def test_a_command_that_does_not_exist_is_a_failed_run(raftctl: Raftctl, store: JobStore) -> None:
     result = raftctl(*CLAIM, "--", "/no/such/command")
     assert result.code == ExitCode.NO_COMMAND
     (run,) = map(json.loads, raftctl("jobs", "backup", "-o", "json").text.splitlines())
@@ -274,11 +274,11 @@ def test_a_command_that_does_not_exist_is_a_failed_run(raftctl: Raftctl, store: 
 
 @pytest.mark.system
 def test_the_commands_exit_status_is_returned_even_if_it_cannot_be_recorded(
-    raftctl: Raftctl, store: Store, fake_node: InProcessDaemon
+    raftctl: Raftctl, store: JobStore, fake_node: InProcessDaemon
 ) -> None:
     def once(asked: Parameters) -> Parameters:
         fake_node.answers["Txn"] = NO_QUORUM
-        return store.txn(asked)
+        return store.answers["Txn"](asked)
 
     fake_node.answers["Txn"] = once
     result = raftctl(*CLAIM, "--", "sh", "-c", "exit 4")
@@ -298,7 +298,7 @@ def test_the_commands_exit_status_is_returned_even_if_it_cannot_be_recorded(
 )
 def test_the_result_of_a_service_is_recorded_once_from_systemds_variables(
     raftctl: Raftctl,
-    store: Store,
+    store: JobStore,
     monkeypatch: pytest.MonkeyPatch,
     said: tuple[str, str, str],
     result: str,
@@ -310,14 +310,14 @@ def test_the_result_of_a_service_is_recorded_once_from_systemds_variables(
         monkeypatch.setenv(name, value)
     monkeypatch.setenv("INVOCATION_ID", "ab")
     assert raftctl(*CLAIM, "--ended").code == 0
-    assert len(store.events) == 1, "that was the end of another start, which was skipped"
+    assert len(store.changes) == 1, "that was the end of another start, which was skipped"
     monkeypatch.setenv("INVOCATION_ID", "abc")
     for _ in range(2):
         assert raftctl(*CLAIM, "--ended").code == 0
-    assert len(store.events) == 2
+    assert len(store.changes) == 2
     (run,) = map(json.loads, raftctl("jobs", "backup", "-o", "json").text.splitlines())
     assert run["result"] == result
-    assert run["started_ms"] == store.events[1]["time_ms"]
+    assert run["started_ms"] == store.changes[1].time_ms
 
 
 @pytest.mark.parametrize("word", ["backup", "backup.service"])
@@ -362,7 +362,7 @@ def test_a_service_that_cannot_start_is_not_installed(
 )
 @pytest.mark.system
 def test_options_after_the_command_belong_to_it(
-    raftctl: Raftctl, store: Store, capfd: pytest.CaptureFixture[str], words: tuple[str, ...]
+    raftctl: Raftctl, store: JobStore, capfd: pytest.CaptureFixture[str], words: tuple[str, ...]
 ) -> None:
     assert raftctl(*words) == (0, b"", "")
     assert capfd.readouterr().out == "-o json -- -h\n"
@@ -384,7 +384,7 @@ sys.exit(main(["--timeout", "60", "once", "backup", "--every", "20h", "--", "ech
 
 
 def test_an_upgrade_during_the_claim_loses_no_run(daemon, clock):
-    Store(daemon, clock)
+    JobStore(daemon, clock)
     clock.ms = time.time_ns() // 1_000_000
     environment = os.environ | {"RAFTD_SOCKET": str(daemon.path)}
     command = [sys.executable, "-c", _UPGRADED_DURING_THE_CLAIM]

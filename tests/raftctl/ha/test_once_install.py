@@ -93,7 +93,7 @@ def test_a_dry_run_reports_a_change_but_makes_none(raftctl, store, systemd, chan
     raftctl(*CLAIM)
     assert changed(*INSTALL, "--dry-run") is False
     assert changed(*UNINSTALL, "--dry-run") is True
-    assert (systemd.reloads, systemd.file.exists(), len(store.events)) == (1, True, 1)
+    assert (systemd.reloads, systemd.file.exists(), len(store.changes)) == (1, True, 1)
 
 
 def test_install_keeps_overdue_and_shows_a_safe_test(raftctl, systemd):
@@ -108,7 +108,7 @@ def test_install_keeps_overdue_and_shows_a_safe_test(raftctl, systemd):
 @pytest.mark.parametrize("option", ["--dry-run", "--if-installed"])
 def test_an_option_for_drop_ins_claims_no_run(raftctl, store, option):
     done = raftctl(*CLAIM, option)
-    assert (done.code, store.events) == (ExitCode.CANNOT_TELL, [])
+    assert (done.code, store.changes) == (ExitCode.CANNOT_TELL, ())
     assert f"Use {option} only with" in done.err
 
 

@@ -84,8 +84,8 @@ def test_a_late_result_does_not_end_the_next_run(raftctl, store, overlong_run):
     assert store.record() == OTHER_RUN
 
 
-def test_a_result_does_not_overwrite_a_concurrent_claim(raftctl, fake_node, store, overlong_run):
-    fake_node.answers["Txn"] = store.txn_after_another_claim
+def test_a_result_does_not_overwrite_a_concurrent_claim(raftctl, store, overlong_run):
+    store.lose_next_race()
     assert raftctl(*CLAIM, "--ended").code == 0
     assert store.record() == OTHER_RUN
 

@@ -132,9 +132,9 @@ def test_force_overrides_a_running_run(raftctl, store, starts, by_timer):
     assert (first["lost"], "result" in first) == ("an administrator has overridden it", False)
 
 
-def test_force_does_not_overwrite_a_concurrent_claim(raftctl, fake_node, store):
+def test_force_does_not_overwrite_a_concurrent_claim(raftctl, store):
     store.put(json.dumps(TRACKED_RUN | {"run": "first"}))
-    fake_node.answers["Txn"] = store.txn_after_another_claim
+    store.lose_next_race()
     assert raftctl("jobs", "backup", "--rerun", "--force").code == ExitCode.COMPARE_FAILED
     assert store.record() == OTHER_RUN
 

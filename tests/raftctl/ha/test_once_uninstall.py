@@ -5,14 +5,14 @@ import pytest
 from raftd.ha.base import programs
 from raftd.ha.jobs import claims, drop_in
 from tests.raftctl.clock import Clock
-from tests.raftctl.ha.job_store import CLAIM, HOUR_MS, NO_QUORUM, OTHER_RUN, Store
+from tests.raftctl.ha.job_store import CLAIM, HOUR_MS, KEY, NO_QUORUM, OTHER_RUN, JobStore
 
 UNINSTALL = ("once", "--uninstall", "dump")
 
 
 @pytest.fixture
 def store(raftctl, fake_node, monkeypatch, tmp_path):
-    store = Store(fake_node, Clock())
+    store = JobStore(fake_node, Clock())
     monkeypatch.setattr(claims, "time", store.clock)
     monkeypatch.setattr(drop_in, "_PATH", f"{tmp_path}/{{}}.d/once.conf")
     monkeypatch.setattr(programs, "run", lambda *_, **__: "LoadState=loaded")
@@ -23,36 +23,24 @@ def store(raftctl, fake_node, monkeypatch, tmp_path):
 
 
 @pytest.mark.parametrize(("age_ms", "left_ms"), [(1000, HOUR_MS - 1000), (3 * HOUR_MS, 0)])
-def test_the_record_stays_unchanged_until_the_period_ends(
-    raftctl, fake_node, store, age_ms, left_ms
-):
-    ttls_ms, leases = [], []
-
-    def grant(asked):
-        ttls_ms.append(asked["ttl_ms"])
-        return {"lease": 9, "ttl_ms": asked["ttl_ms"], "until_ms": 0}
-
-    def txn(asked):
-        leases.append(asked["then"][0].get("lease"))
-        return store.txn(asked)
-
+def test_the_record_stays_unchanged_until_the_period_ends(raftctl, store, age_ms, left_ms):
     raftctl(*CLAIM)
     raftctl(*CLAIM, "--ended")
-    store.events[0]["node"] = "node3"
+    store.attribute_to("node3")
     before = raftctl("jobs", "backup", "-o", "json")
     store.clock.ms += age_ms
-    fake_node.answers.update(Grant=grant, Txn=txn)
     assert raftctl(*UNINSTALL).err == ""
-    assert left_ms < ttls_ms[0] < left_ms + 10_000
+    lease = store.leases()[store.item(KEY).lease]
+    assert left_ms < lease.ttl_ms < left_ms + 10_000
     assert raftctl("jobs", "backup", "-o", "json") == before
     store.clock.ms += left_ms
     assert raftctl(*CLAIM).code == 0
-    assert leases == [9, None], "the next run's record is permanent again"
+    assert not store.item(KEY).lease, "the next run's record is permanent again"
 
 
 def test_a_job_that_never_ran_needs_no_record(raftctl, store):
     done = raftctl(*UNINSTALL)
-    assert (done.code, done.err, store.events) == (0, "", [])
+    assert (done.code, done.err, store.changes) == (0, "", ())
 
 
 @pytest.mark.parametrize("reason", ["no result", "no leader"])
@@ -63,17 +51,16 @@ def test_uninstall_warns_if_it_cannot_let_the_record_expire(
     if reason == "no leader":
         fake_node.answers["History"] = NO_QUORUM
     done = raftctl(*UNINSTALL)
-    assert (done.code, len(store.events)) == (0, 1)
+    assert (done.code, len(store.changes)) == (0, 1)
     assert reason in done.err
     assert "`raftctl kv delete raftd/jobs/backup`" in done.err
     assert not (tmp_path / "dump.service.d").exists()
 
 
-def test_a_run_that_is_claimed_concurrently_keeps_its_record(raftctl, fake_node, store):
+def test_a_run_that_is_claimed_concurrently_keeps_its_record(raftctl, store):
     raftctl(*CLAIM)
     raftctl(*CLAIM, "--ended")
-    fake_node.answers["Grant"] = {"lease": 9, "ttl_ms": HOUR_MS, "until_ms": 0}
-    fake_node.answers["Txn"] = store.txn_after_another_claim
+    store.lose_next_race()
     assert raftctl(*UNINSTALL).code == 0
     assert store.record() == OTHER_RUN
 

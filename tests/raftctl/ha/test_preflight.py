@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.raftctl.ha.units_cluster import cluster, cluster_with_transactions
+from tests.raftctl.ha.units_cluster import cluster
 from tests.raftd.client.answers import base64
 
 __all__ = ["cluster"]
@@ -69,10 +69,8 @@ def test_a_drain_requests_the_suitable_standby_unless_a_move_is_pending(
     assert [compare["key"] for compare in request["compare"]] == [key]
 
 
-def test_a_failed_drain_withdraws_its_move_request(raftctl, cluster, fake_node, monkeypatch):
-    with_transactions = cluster_with_transactions(fake_node, monkeypatch)
-    with_transactions.keys = cluster.keys
-    with_transactions.units["app.service"].append(("node3", "waits"))
+def test_a_failed_drain_withdraws_its_move_request(raftctl, cluster, fake_node):
+    cluster.units["app.service"].append(("node3", "waits"))
     del fake_node.answers["Drain"]
     assert raftctl("drain").code != 0
     assert "raftd/moves/app.service" not in cluster.keys

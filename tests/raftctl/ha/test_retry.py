@@ -12,11 +12,11 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.jobs import drop_in
 from tests.raftctl.ha.job_store import CLAIM, HOUR_MS, clock, store
-from tests.raftd.client.answers import item
 from tests.support import canned
 
 __all__ = ["clock", "store"]
 
+BOOT = "raftd/boots/node3"
 RETRY = (*CLAIM, "--retry", "2")
 
 
@@ -40,25 +40,26 @@ def test_a_failing_command_is_retried_up_to_the_limit_within_the_same_period(raf
 
 
 @pytest.mark.parametrize(
-    ("member", "boot", "lost"),
+    ("member", "boot_before", "boot_after", "lost"),
     [
-        ({}, ("same", 9), None),
-        ({}, ("earlier", 3), None),
-        ({}, ("later", 9), "node3 has rebooted"),
-        ({"reachable": False, "last_contact_ms": 14_000}, ("same", 3), None),
-        ({"reachable": False, "last_contact_ms": 15_000}, ("same", 3), "node3 does not respond"),
-        ({"name": "node4"}, ("same", 3), "node3 is no longer a member"),
+        ({}, "earlier", "same", None),
+        ({}, "earlier", None, None),
+        ({}, "same", "later", "node3 has rebooted"),
+        ({"reachable": False, "last_contact_ms": 14_000}, "same", None, None),
+        ({"reachable": False, "last_contact_ms": 15_000}, "same", None, "node3 does not respond"),
+        ({"name": "node4"}, "same", None, "node3 is no longer a member"),
     ],
 )
 def test_a_run_without_a_result_is_retried_only_if_it_is_lost(
-    raftctl, store, fake_node, member, boot, lost
+    raftctl, store, fake_node, member, boot_before, boot_after, lost
 ):
-    store.put(json.dumps({"run": "a", "every_ms": HOUR_MS, "boot": "same"}))
-    store.events[0]["node"] = "node3"
+    store.set(BOOT, boot_before)
+    store.put(json.dumps({"run": "a", "every_ms": HOUR_MS, "boot": "same"}), node="node3")
+    if boot_after:
+        store.set(BOOT, boot_after)
     status = store.status({})
     status["status"]["members"].append(canned.member("node3", clock_ms=0) | member)
-    key = item("raftd/boots/node3", boot[0]) | {"modified": boot[1]}
-    fake_node.answers.update(GetStatus=status, Range={"items": [key], "more": False})
+    fake_node.answers["GetStatus"] = status
     assert runs(raftctl)[0].get("lost") == lost
     assert (f"lost: {lost}" in raftctl("jobs", "backup", columns=200).text) == bool(lost)
     skipped = raftctl(*CLAIM)

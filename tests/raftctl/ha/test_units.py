@@ -6,12 +6,9 @@ import json
 
 import pytest
 
-from raftd.ha.cluster import findings, survey
-from raftd.ha.cluster.session import Session
 from raftd.workloads.status import Status
 from tests.raftctl.conftest import Golden, Raftctl
 from tests.raftctl.ha.units_cluster import Cluster, cluster
-from tests.raftd.client.answers import base64
 from tests.support import canned
 from tests.support.fake_daemon import InProcessDaemon
 
@@ -35,7 +32,7 @@ def test_a_standby_that_has_just_failed_is_named(raftctl, cluster):
 
 def test_a_unit_whose_agents_have_all_failed_is_listed_with_the_reason(raftctl, fake_node):
     cause = "its agent has failed on node1: it is masked"
-    found = [{"code": "agent-failed", "subject": "web.service", "cause": cause}]
+    found = [canned.finding("agent-failed", "web.service", cause)]
     fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"findings": found}}
     lines = raftctl("units", columns=100).text.splitlines()
     assert lines[3].split() == ["web.service", "-", "no", "agent", "-", "nobody"]
@@ -160,36 +157,16 @@ def test_a_held_unit_is_listed_once_and_cannot_be_moved(raftctl, cluster):
     assert (result.code, "first run `raftctl units resume" in result.err) == (6, True)
 
 
-@pytest.mark.parametrize(
-    "states, words",
-    [
-        (["runs", Status.UNFIT, "waits"], "None"),
-        (["runs", Status.UNFIT, f"{Status.BROKEN}could not start"], "no eligible standby"),
-        (["runs"], "no eligible standby"),
-        (["could not start", Status.UNFIT], "None"),
-        ([Status.HELD_SILENT, "waits"], "is in maintenance mode on node1"),
-    ],
-)
-def test_a_host_is_needed_for_a_unit_that_is_held_or_works_only_there(cluster, states, words):
-    cluster.units = {"app.service": [(f"node{n}", state) for n, state in enumerate(states, 1)]}
-    session = Session()
-    assert words in str(survey.why_needed(session, "node1"))
-    assert survey.why_needed(session, "node2") is None
-    session.close()
-
-
 def test_reset_failed_overwrites_only_the_entries_of_failed_hosts(raftctl, cluster, fake_node):
-    asked, done = [], {"succeeded": True, "revision": 1, "failed": [], "results": []}
-    fake_node.answers["Txn"] = lambda txn: asked.append(txn) or done
     states = ("runs", "is broken: has failed", "is broken: cannot start: eth1 is down")
     cluster.units = {"app.service": [(f"node{n}", each) for n, each in enumerate(states, 1)]}
     assert raftctl("units", "reset-failed", "app", "node3").text.startswith("no failure")
     assert raftctl("units", "reset-failed", "app", "node9").code == 5
     assert raftctl("units", "reset-failed", "other").code == 5
-    assert not asked
+    assert not fake_node.asked("Txn")
     printed = json.loads(raftctl("units", "reset-failed", "app", "-o", "json").text)
     assert printed == {"unit": "app.service", "reset": ["node2"]}
-    assert base64("raftd/units/app.service/2") in json.dumps(asked)
+    assert list(cluster.store.values("raftd/units/").values()) == [states[0], "waits", states[2]]
 
 
 @pytest.mark.parametrize(
@@ -214,7 +191,7 @@ def test_a_service_without_a_queue_is_listed_as_down(raftctl, fake_node, has_oth
     cluster = Cluster(fake_node)
     if not has_others:
         cluster.units.clear()
-    down = findings.make("service-down", "web.service", "the service is down", "")
+    down = canned.finding("service-down", "web.service", "the service is down")
     fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [down]}}
     assert "web.service: the service is down" in raftctl("units").text
 
@@ -232,13 +209,13 @@ def test_a_node_that_is_behind_is_named_as_the_obstacle(raftctl, fake_node):
 
 
 def test_the_state_runs_is_unconfirmed_while_the_service_is_down(raftctl, fake_node):
-    down = {"code": "service-down", "subject": "app.service", "cause": "the service is down"}
+    down = canned.finding("service-down", "app.service", "the service is down")
     fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [down]}}
     assert "runs (unconfirmed)" in raftctl("units", columns=100).text
 
 
 def test_a_missing_standby_is_not_blamed_on_the_setup_while_a_member_is_down(raftctl, fake_node):
     status = canned.healthy()
-    status["findings"] = [{"code": "member-down", "subject": "node3", "cause": "no response"}]
+    status["findings"] = [canned.finding("member-down", "node3", "no response")]
     fake_node.answers["GetStatus"] = {"status": status}
     assert "db.service has no standby: first repair the members" in raftctl("units").text

@@ -9,16 +9,13 @@ from raftd.ha.cluster import survey
 from raftd.workloads import preferences
 from raftd.workloads.preferences import Preference
 from raftd.workloads.status import Status
-from tests.raftctl.ha.units_cluster import cluster_with_transactions
+from tests.raftctl.ha.units_cluster import cluster
 from tests.support import canned
+
+__all__ = ["cluster"]
 
 KEY = "raftd/preferences/app.service"
 PREFER = ("units", "prefer", "app")
-
-
-@pytest.fixture(autouse=True)
-def cluster(fake_node, monkeypatch):
-    return cluster_with_transactions(fake_node, monkeypatch)
 
 
 def listed(raftctl):
@@ -109,6 +106,6 @@ def test_only_a_unit_without_agents_is_forgotten(raftctl, cluster):
 
 
 def test_the_table_reports_a_service_that_may_be_down(raftctl, fake_node):
-    down = {"code": "service-down", "subject": "app.service", "cause": "the service may be down"}
+    down = canned.finding("service-down", "app.service", "the service may be down")
     fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"findings": [down]}}
     assert "app.service: the service may be down" in raftctl("units").text

@@ -27,7 +27,7 @@ class Cluster(KeyStore):
         super().__init__(node)
         self.status = canned.one_down()
         node.answers["GetStatus"] = lambda _: {"status": self.status}
-        node.answers["GetVersion"] = {"version": "0.8.0", "node": "node1", "cluster_id": "cluster"}
+        node.answers["GetVersion"] = canned.version(cluster_id="cluster")
         self.set(keys.SERVICES + UNIT, services.encode(services.Move("node3")))
         self.set(keys.needs_of(UNIT), json.dumps(NEEDS._asdict()))
         self.set_claim(CLAIM)
@@ -190,7 +190,8 @@ def test_a_forced_resume_releases_only_the_claim_of_a_silent_host(
     raftctl, record, cluster, status, in_use
 ):
     cluster.status = status()
-    cluster.set(keys.HOLDS + UNIT, services.encode(services.Hold("node3", services.SAVED, 9)))
+    hold = services.Hold("node3", services.SAVED, 9)
+    cluster.set(keys.HOLDS + UNIT, services.encode(hold), lease=hold.lease)
     assert raftctl("units", "resume", "--force", "app").code == 0
     assert record()["claim"]["in_use"] == in_use
 

@@ -15,9 +15,11 @@ from raftd import job_host
 from raftd.ha.base import programs
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster.encoding import from_wire, wire
 from raftd.ha.jobs import claims, drop_in, history, losses, own_service, permits, timers
 from raftd.workloads import jobs
+from raftd.workloads.keys import JOBS
+from tests.support import canned
+from tests.support.key_store import KeyStore
 
 ZERO_MS = 1_798_675_200_000
 
@@ -65,8 +67,6 @@ class Lab:
     """Also serves as the session, and as the module `time` of the current host."""
 
     node = socket = timeout = None
-    timeout_ms = 1000
-    seconds = 1.0
 
     def __init__(self, monkeypatch, tmp_path, rng, hosts, *, every_ms, delay_ms, is_persistent):
         self.hosts = hosts
@@ -80,7 +80,9 @@ class Lab:
         self._host = hosts[0]
         self._queue = []
         self._numbers = itertools.count(1)
-        self._events = []
+        self._store = KeyStore()
+        self._store.now_ms = lambda: self.now_ms
+        self._store.answers["GetStatus"] = self._status
         self._setenv = monkeypatch.setenv
         patch = monkeypatch.setattr
         for module in (claims, timers, permits):
@@ -250,51 +252,40 @@ class Lab:
         return 0 if host.silent_since_ms is None else self.now_ms - host.silent_since_ms
 
     def _last(self):
-        return history._run("backup", self._events[-1]) if self._events else None
-
-    def _put(self, host, value):
-        revision = len(self._events) + 2
-        event = {"value": value, "node": host.name, "time_ms": self.now_ms, "revision": revision}
-        self._events.append(event)
+        return history.last_run(self._store, "backup")
 
     def _mark_lost(self, host):
         """Do what the host's node does."""
         last = self._last()
         is_own = last is not None and last.node == host.name and host.silent_since_ms is None
         if is_own and last.blocks_schedule and last.invocation != host.invocation:
-            self._put(host, wire(jobs.encode(last._replace(lost="its service has stopped"))))
+            lost = last._replace(lost="its service has stopped")
+            self._store.set(f"{JOBS}backup", jobs.encode(lost).decode(), node=host.name)
 
     def close(self):
         pass
 
-    def call(self, method, asked, **_):
+    def do(self, call):
         if self._host.silent_since_ms is not None:
             raise Failure("no quorum", ExitCode.REFUSED)
-        match method.rpartition(".")[2]:
-            case "History":
-                return {"events": self._events[-1:]}
-            case "Txn":
-                revision = self._events[-1]["revision"] if self._events else 0
-                succeeded = asked["compare"][0]["modified"] == revision
-                if succeeded:
-                    self._put(self._host, asked["then"][0]["value"])
-                return {"succeeded": succeeded}
-            case "Range":
-                assert from_wire(asked["prefix"]) == b"raftd/boots/"
-                return {"items": [], "more": False}
+        self._store.node = self._host.name
+        return self._store.do(call)
+
+    def _status(self, _):
         members = [self._member(host) for host in self.hosts]
         leader = next(member["name"] for member in members if member["reachable"])
-        return {"status": {"node": self._host.name, "leader": leader, "members": members}}
+        status = canned.healthy() | {"node": self._host.name, "leader": leader, "members": members}
+        return {"status": status}
 
     def _member(self, host):
         is_reachable = host.silent_since_ms is None
-        return {
-            "name": host.name,
-            "reachable": is_reachable,
-            "last_contact_ms": self._silent_ms(host.name),
-            "drained": host.is_drained,
-            "clock_ms": host.ahead_ms - self._host.ahead_ms if is_reachable else None,
-        }
+        return canned.member(
+            host.name,
+            reachable=is_reachable,
+            last_contact_ms=self._silent_ms(host.name),
+            drained=host.is_drained,
+            clock_ms=host.ahead_ms - self._host.ahead_ms if is_reachable else None,
+        )
 
 
 def _timestamp(time_ms):

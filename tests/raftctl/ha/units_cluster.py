@@ -2,85 +2,100 @@
 
 from __future__ import annotations
 
-from binascii import a2b_base64
-from typing import Any
+from collections.abc import Iterator, Mapping, MutableMapping
 
 import pytest
 
 from raftctl.commands.cluster import members_units
 from raftctl.commands.ha import eviction, units_hold
 from raftd.ha.cluster import survey
+from raftd.workloads.keys import UNITS, place_of
 from tests.raftctl.clock import Clock
-from tests.raftd.client.answers import base64
-from tests.support import canned
 from tests.support.fake_daemon import AnswerTable, InProcessDaemon, Parameters
+from tests.support.key_store import KeyStore
 
 NOON_MS = 1_763_899_200_000
+_OTHER_LOCK = "backup/3"
+
+
+class Keys(MutableMapping[str, str]):
+    """The keys of a store as a dictionary, without the queues for locks."""
+
+    def __init__(self, store: KeyStore) -> None:
+        self._store = store
+
+    def __getitem__(self, key: str) -> str:
+        return self._store.values(key)[key]
+
+    def __setitem__(self, key: str, value: str) -> None:
+        self._store.set(key, value)
+
+    def __delitem__(self, key: str) -> None:
+        self._store.set(key, None)
+
+    def __iter__(self) -> Iterator[str]:
+        return (key for key in self._store.values() if not key.startswith((UNITS, _OTHER_LOCK)))
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self)
 
 
 class Cluster:
-    """A store with the candidates for units. app.service moves to node2 if an administrator wants
-    that."""
+    """A store with agents that queue as `units` lists them. app.service moves to node2 if an
+    administrator wants that."""
 
     def __init__(self, daemon: AnswerTable) -> None:
         self.units = {
             "app.service": [("node1", "runs"), ("node2", "waits")],
             "db.service": [("node2", "has failed (exit-code)")],
         }
-        self.keys: dict[str, str] = {}
         self.arrives = "runs"
+        self.store = KeyStore(daemon)
+        self.store.now_ms = lambda: NOON_MS
+        self.store.set(_OTHER_LOCK, "4711 backup", lease=3, node="node3")
+        self._queued: list[tuple[str, str]] = []
+        """The keys and values that `_enqueue` has last written, in their order."""
         daemon.answers.update(
             Locks=self.locks,
-            Range=self.range,
-            Put=self.put,
-            Delete=self.delete,
             Drain=lambda asked: {"name": asked.get("name", "node1")},
             Undrain=lambda asked: {"name": asked.get("name", "node1")},
         )
 
-    def locks(self, _: Parameters) -> Parameters:
-        claims = [_claim("backup", "node3", "4711 backup", 0)]
-        for unit, candidates in self.units.items():
-            for before, (node, state) in enumerate(candidates):
-                claims.append(_claim(f"raftd/units/{unit}", node, state, before))
+    @property
+    def keys(self) -> Keys:
+        return Keys(self.store)
+
+    @keys.setter
+    def keys(self, values: Mapping[str, str]) -> None:
+        self.keys.clear()
+        self.keys.update(values)
+
+    def locks(self, asked: Parameters) -> Parameters:
+        self._enqueue()
+        reply = self.store.answers["Locks"](asked)
         self._move()
-        return {"claims": claims}
+        return reply
+
+    def _enqueue(self) -> None:
+        """Write the queues anew if `units` has changed."""
+        places = []
+        for unit, candidates in self.units.items():
+            places += [(place_of(unit, int(node[-1])), state) for node, state in candidates]
+        if places == self._queued:
+            return
+        for key, _ in self._queued:
+            self.store.set(key, None)
+        for lease in self.store.leases().values():
+            if lease.closed:  # Its agent joins again with a new lease.
+                self.store.revoke(lease.id)
+        for key, state in places:
+            self.store.set(key, state)
+        self._queued = places
 
     def _move(self) -> None:
         wanted = self.keys.pop("raftd/moves/app.service", None)
         if wanted is not None or "raftd/drained/node1" in self.keys:
             self.units["app.service"] = [("node2", self.arrives), ("node1", "waits")]
-
-    def range(self, asked: Parameters) -> Parameters:
-        prefix = a2b_base64(asked["prefix"]).decode()
-        items = [
-            canned.item(key.encode(), value.encode())
-            for key, value in self.keys.items()
-            if key.startswith(prefix)
-        ]
-        return {"items": items, "more": False}
-
-    def put(self, asked: Parameters) -> Parameters:
-        self.keys[a2b_base64(asked["key"]).decode()] = a2b_base64(asked["value"]).decode()
-        return {"revision": 42, "existed": False}
-
-    def delete(self, asked: Parameters) -> Parameters:
-        del self.keys[a2b_base64(asked["key"]).decode()]
-        return {"revision": 43, "deleted": 1}
-
-
-def _claim(lock: str, node: str, process: str, before: int) -> dict[str, Any]:
-    return {
-        "lock": base64(lock),
-        "lease": int(node[-1]),
-        "token": 42 + before,
-        "before": before,
-        "since_ms": NOON_MS,
-        "node": node,
-        "uid": 0,
-        "process": base64(process),
-        "closed": None,
-    }
 
 
 @pytest.fixture(autouse=True)
@@ -97,20 +112,5 @@ def poll_in_virtual_time(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def cluster_with_transactions(fake_node, monkeypatch):
-    """Return a `Cluster` that applies every transaction, without evaluating its comparisons."""
-
-    def text(data):
-        return a2b_base64(data).decode()
-
-    def txn(asked):
-        for each in asked["then"]:
-            if "put" in each:
-                cluster.keys[text(each["put"])] = text(each["value"])
-            else:
-                cluster.keys.pop(text(each["delete"]), None)
-        return {"succeeded": True, "revision": 42, "failed": [], "results": []}
-
     poll_in_virtual_time(monkeypatch)
-    cluster = Cluster(fake_node)
-    fake_node.answers["Txn"] = txn
-    return cluster
+    return Cluster(fake_node)

@@ -5,10 +5,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from raftd.client.calls import Call
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.worker import Worker
-from raftd.ha.cluster.encoding import from_wire
 from raftd.ha.cluster.session import Session
 from raftd.ha.disk import copy as copies
 from raftd.ha.disk import device_names, directory, drbd, nfs, release
@@ -17,6 +17,7 @@ from raftd.workloads import disk_rules as rules
 from raftd.workloads import disks
 from raftd.workloads.disk_rules import View
 from tests.support import canned
+from tests.support.key_store import KeyStore
 
 BOTH = ("node1", "node2")
 ME, PEER = ("node1",), ("node2",)
@@ -44,7 +45,7 @@ class DiskHost:
         self.clock = SimpleNamespace(
             now=lambda: self.now, sleep=self.sleep, unix_ms=lambda: canned.NOW_MS
         )
-        self.items, self.revision = {}, 0
+        self.store = KeyStore()
         self.has_quorum = True
         self.is_peer_running = False
         """Whether node2 responds even if it has no report."""
@@ -61,7 +62,8 @@ class DiskHost:
 
     def arrange(self, view, current=BOTH, peer=None):
         """`current` is None after a restore. `peer` is node2's view, or None if it is down."""
-        self.items, self.commands = {}, []
+        self.store = KeyStore()
+        self.commands = []
         self.show(view)
         self.copy.save()
         copies.write_file(f"{copies.SAVED}/shop.cleared", "")
@@ -81,51 +83,22 @@ class DiskHost:
         )
 
     def put(self, key, value):
-        self.revision += 1
-        self.items[key] = canned.item(key.encode(), value.encode(), self.revision)
+        self.store.set(key, value)
 
     @property
     def current(self):
-        return disks.decode_record(from_wire(self.items[KEY]["value"])).current
+        return disks.decode_record(self.store.item(KEY).value).current
 
-    def call(self, method, parameters, **_):
-        self.before_call(method := method.rpartition(".")[2])
+    def do(self, call):
+        self.before_call(method := call.method.rpartition(".")[2])
         if method == "GetStatus":
             status = canned.healthy()
-            has_report = "raftd/replicas/shop/node2" in self.items
+            has_report = self.store.get("raftd/replicas/shop/node2") is not None
             status["members"][1]["reachable"] = has_report or self.is_peer_running
-            return {"status": status | {"node": "node1"}}
+            return call.answer({"status": status})
         if not self.has_quorum:
             raise Failure("there is no quorum", ExitCode.NO_QUORUM)
-        if method == "Range":
-            prefix = from_wire(parameters["prefix"]).decode()
-            found = [self.items[key] for key in sorted(self.items) if key.startswith(prefix)]
-            return {"items": found, "more": False}
-        if method == "Locks":
-            return {"claims": []}
-        if method == "Txn":
-            return {"succeeded": self._transact(parameters["compare"], parameters["then"])}
-        if method == "Put":
-            self._apply({"put": parameters["key"], "value": parameters["value"]})
-        return {"succeeded": True, "lease": 1}
-
-    def _transact(self, comparisons, changes):
-        for comparison in comparisons:
-            item = self.items.get(from_wire(comparison["key"]).decode(), {})
-            if comparison.get("absent") and item:
-                return False
-            if "modified" in comparison and comparison["modified"] != item.get("modified"):
-                return False
-        for change in changes:
-            self._apply(change)
-        return True
-
-    def _apply(self, change):
-        if "put" in change:
-            self.put(from_wire(change["put"]).decode(), from_wire(change["value"]).decode())
-        else:
-            self.revision += 1
-            self.items.pop(from_wire(change["delete"]).decode(), None)
+        return self.store.do(call)
 
     def start(self, words, **_):
         self.commands.append(line := " ".join(words))
@@ -156,7 +129,8 @@ def host(tmp_path, monkeypatch):
     monkeypatch.setattr(drbd, "LOCKS", str(tmp_path))
     monkeypatch.setattr(files, "TOP", str(tmp_path))
     monkeypatch.setattr(nfs, "TOP", str(tmp_path))
-    monkeypatch.setattr(Session, "call", fake.call)
+    monkeypatch.setattr(Session, "do", fake.do)
+    monkeypatch.setattr(Session, "call", lambda _, *call: fake.do(Call(*call, dict)), raising=False)
     monkeypatch.setattr(subprocess, "Popen", fake.start)
     monkeypatch.setattr(release, "kill_users", lambda *_: fake.commands.append("kill"))
     monkeypatch.setattr(directory, "fill", lambda *_: fake.commands.append("mke2fs"))

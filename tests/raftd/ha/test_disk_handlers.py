@@ -16,9 +16,9 @@ def test_the_handler_resumes_writes_only_after_it_has_recorded_the_peer_as_stale
     host, current, status
 ):
     host.arrange(FROZEN, current)
-    before = host.revision
+    before = host.store.revision
     assert main(["fence-peer", "shop"]) == status
-    assert (host.revision > before and host.current == ME) == (status == 4)
+    assert (host.store.revision > before and host.current == ME) == (status == 4)
 
 
 @pytest.mark.parametrize("fault", ["quorum", "settings", "record", "other disk", "race", "disk"])
@@ -33,7 +33,7 @@ def test_the_handler_exits_with_1_after_any_fault(host, fault):
     def interfere(method):
         if (fault, method) == ("race", "Txn"):
             host.put(KEY, disks.encode(RECORD._replace(current=PEER)))
-        elif (fault, method) == ("disk", "Range"):  # DRBD must be examined after this read.
+        elif (fault, method) == ("disk", "Get"):  # DRBD must be examined after this read.
             host.show(FROZEN._replace(disk=rules.DISKLESS))
 
     host.before_call = interfere

@@ -3,7 +3,6 @@
 import pytest
 
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster.encoding import from_wire
 from raftd.ha.disk import choosing, separating, users
 from raftd.ha.disk.main import main
 from raftd.ha.disk.store import Store
@@ -30,12 +29,6 @@ def store(host):
     return Store.of(host.copy, host.clock)
 
 
-def stored(host, key):
-    """Return the value of a key, or None if the key does not exist."""
-    item = host.items.get(key)
-    return from_wire(item["value"]).decode() if item else None
-
-
 def save_set(*members):
     """Save the set of APP, as its running agent does."""
     files = Files(APP)
@@ -55,7 +48,7 @@ def test_a_write_keeps_a_record_that_the_peer_has_written_since_the_read(host, s
     host.put(KEY, peers_record)
     with pytest.raises(Failure, match="has just changed"):
         store.write_current(RECORD, "node1")
-    assert stored(host, KEY) == peers_record
+    assert host.store.get(KEY) == peers_record
 
 
 def test_removing_the_last_copy_keeps_the_record_if_the_peer_has_just_added_a_copy(host, store):
@@ -64,7 +57,7 @@ def test_removing_the_last_copy_keeps_the_record_if_the_peer_has_just_added_a_co
     with_both_copies = disks.encode(RECORD._replace(current=ME))
     with pytest.raises(Failure, match="has just changed"):
         choosing.remove(store, lambda _: host.put(KEY, with_both_copies))
-    assert stored(host, KEY) == with_both_copies
+    assert host.store.get(KEY) == with_both_copies
     assert not host.ran("wipe-md")
 
 
@@ -76,7 +69,7 @@ def test_removing_the_last_copy_deletes_nothing_after_a_concurrent_write(host, s
     writes = {"record": (KEY, disks.encode(RECORD)), "entry": (ENTRY, AT_START)}
     with pytest.raises(Failure, match="has just changed") as raised:
         choosing.remove(store, lambda _: host.put(*writes[changed]))
-    assert {KEY, ENTRY} <= host.items.keys()
+    assert {KEY, ENTRY} <= host.store.values().keys()
     assert "enable --now raftd-replica@shop" in raised.value.__notes__[0]
 
 
@@ -84,18 +77,18 @@ def test_removing_the_last_copy_deletes_nothing_after_a_concurrent_write(host, s
 def test_the_handler_of_a_replaced_copy_does_not_change_the_record(host, kind):
     host.arrange(FROZEN)
     host.put(KEY, disks.encode(FOREIGN_RECORDS[kind]))
-    before = host.items[KEY]
+    before = host.store.item(KEY)
     assert main(["fence-peer", "shop"]) == 1
-    assert host.items[KEY] == before
+    assert host.store.item(KEY) == before
 
 
 @pytest.mark.parametrize("kind", FOREIGN_RECORDS)
 def test_removing_a_replaced_copy_does_not_change_the_record(host, store, kind):
     host.arrange(ALONE, peer=ALONE)
     host.put(KEY, disks.encode(FOREIGN_RECORDS[kind]))
-    before = host.items[KEY]
+    before = host.store.item(KEY)
     choosing.remove(store, lambda _: None)
-    assert host.items[KEY] == before
+    assert host.store.item(KEY) == before
     assert host.ran("wipe-md")
 
 
@@ -117,14 +110,14 @@ def test_discard_refuses_if_this_copy_becomes_current_during_the_confirmation(ho
 def test_separate_deletes_an_entry_that_is_unchanged_and_unused(host, store):
     host.put(ENTRY, AT_START)
     separating.separate(store, APP, lambda _: None)
-    assert stored(host, ENTRY) is None
+    assert host.store.get(ENTRY) is None
 
 
 def test_separate_keeps_an_entry_that_a_host_has_written_during_the_confirmation(host, store):
     host.put(ENTRY, ON_DEMAND)
     with pytest.raises(Failure, match="a host has just used shop"):
         separating.separate(store, APP, lambda _: host.put(ENTRY, AT_START))
-    assert stored(host, ENTRY) == AT_START
+    assert host.store.get(ENTRY) == AT_START
 
 
 def test_separate_keeps_the_entry_if_the_set_takes_the_disk_during_the_confirmation(host, store):
@@ -135,16 +128,16 @@ def test_separate_keeps_the_entry_if_the_set_takes_the_disk_during_the_confirmat
 
     with pytest.raises(Failure, match="is using shop"):
         separating.separate(store, APP, confirm)
-    assert stored(host, ENTRY) == AT_START
+    assert host.store.get(ENTRY) == AT_START
 
 
 def test_a_host_that_mounts_the_disk_on_demand_keeps_a_stricter_entry(host, store):
     save_set(SetUnit(DISK, "mount", starts=False))
     assert users.record(store) == [APP]
-    assert stored(host, ENTRY) == ON_DEMAND
+    assert host.store.get(ENTRY) == ON_DEMAND
     host.put(ENTRY, AT_START)
     users.record(store)
-    assert stored(host, ENTRY) == AT_START
+    assert host.store.get(ENTRY) == AT_START
 
 
 def test_a_delayed_replica_daemon_does_not_restore_an_entry_that_separate_has_deleted(host, store):
@@ -152,10 +145,10 @@ def test_a_delayed_replica_daemon_does_not_restore_an_entry_that_separate_has_de
     host.put(ENTRY, AT_START)
 
     def drop_the_disk_and_separate(method):
-        if method == "Range":
+        if method == "Get":
             save_set()
-            del host.items[ENTRY]
+            host.put(ENTRY, None)
 
     host.before_call = drop_the_disk_and_separate
     users.record(store)
-    assert stored(host, ENTRY) is None
+    assert host.store.get(ENTRY) is None
