@@ -18,7 +18,7 @@ from raftctl.parsing.completion import (
     complete_units,
 )
 from raftctl.parsing.options import Command, pass_session
-from raftd.ha.cluster.session import fetch_status
+from raftd.ha.cluster import node_calls
 from raftd.ha.local import settings
 from raftd.ha.provision import existing, own_files, request
 from raftd.setting_table import Option
@@ -131,7 +131,7 @@ def add(session: CommandSession, /, **given: Any) -> None:
     """
     asked = request.for_units(given["words"], given["address"], given["interface"], given["name"])
     asked = request.with_settings(asked, given)._replace(may_drop=given["replace"])
-    status = fetch_status(session)
+    status = session.do(node_calls.status())
     with own_files.locked():
         change(session, status, asked, given, may_pause=os.isatty(2))
 
@@ -163,7 +163,7 @@ def set_(session: CommandSession, /, unit: str, **given: Any) -> None:
     added = request.address_units(given["address"], given["interface"])
     if not is_named and all(given[key] is None for key in settings.OPTIONS):
         raise click.UsageError("Specify what to change, as in --ttl 5s.")
-    status = fetch_status(session)
+    status = session.do(node_calls.status())
     with own_files.locked():
         asked = existing.changed(unit, added, given["remove_address"])
         change(session, status, request.with_settings(asked, given), given)

@@ -8,6 +8,8 @@ from collections.abc import Mapping, Sequence
 from shlex import quote
 from typing import Any, NamedTuple
 
+import msgspec
+
 from raftctl.commands.ha import units_report
 from raftctl.output.command_session import CommandSession
 from raftd.ha.base import text
@@ -20,6 +22,7 @@ from raftd.ha.provision.recording import Recording
 from raftd.ha.provision.request import Request
 from raftd.ha.systemd.unit import ip_of
 from raftd.ha.systemd.unit_set import Graph
+from raftd.reports import ClusterStatus
 from raftd.workloads.agents import Report
 from raftd.workloads.keys import DISKS
 from raftd.workloads.services import Candidate
@@ -47,7 +50,7 @@ class _Checked(NamedTuple):
 
 def change(
     session: CommandSession,
-    status: Mapping[str, Any],
+    status: ClusterStatus,
     asked: Request,
     given: Mapping[str, Any],
     *,
@@ -75,10 +78,10 @@ def change(
 
 
 def _validate(
-    session: CommandSession, status: Mapping[str, Any], asked: Request, given: Mapping[str, Any]
+    session: CommandSession, status: ClusterStatus, asked: Request, given: Mapping[str, Any]
 ) -> _Checked:
     """Plan the request without changing anything. Raises Failure if it is refused."""
-    node = status["node"]
+    node = status.node
     graph = adding.current_graph(asked.unit, may_reload=not given["dry_run"])
     plan = _plan(session, asked, graph, given["disk"])
     preflight_failure = trials.try_preflight(plan)  # first, because it can take long
@@ -103,7 +106,7 @@ def _validate(
 
 
 def _apply(
-    session: CommandSession, status: Mapping[str, Any], checked: _Checked
+    session: CommandSession, status: ClusterStatus, checked: _Checked
 ) -> tuple[_Checked, bool]:
     """Apply the plan. Return the facts afterwards, and whether the set has failed on this host."""
     plan = checked.plan
@@ -113,9 +116,9 @@ def _apply(
         return checked, False
     adding.apply(plan, checked.graph, is_standby=checked.is_standby)
     has_failed = False
-    if (plan.has_agent or plan.starts_agent) and not status.get("restore_wait_ms"):
-        checked = checked._replace(queue=adding.settle(session, plan, status["node"]))
-        own = _own_place(checked.queue, status["node"])
+    if (plan.has_agent or plan.starts_agent) and not status.restore_wait_ms:
+        checked = checked._replace(queue=adding.settle(session, plan, status.node))
+        own = _own_place(checked.queue, status.node)
         if own is None:
             has_failed = True
         elif plan.starts_agent and not adding.is_syncing(plan):
@@ -129,7 +132,7 @@ def _apply(
 
 def _report(
     session: CommandSession,
-    status: Mapping[str, Any],
+    status: ClusterStatus,
     checked: _Checked,
     outcome: Mapping[str, Any],
     *,
@@ -139,7 +142,7 @@ def _report(
     plan = checked.plan
     queue = checked.queue
     recording = checked.recording
-    node = status["node"]
+    node = status.node
     held = adding.holders_data(session, plan, recording.safety, queue[0], node) if queue else []
     found = units_report.result(
         plan, queue, checked.check_failure, checked.preflight_failure, recording.newly_accepted
@@ -147,7 +150,7 @@ def _report(
     found |= {**outcome, "local_data": held or checked.data}
 
     warnings = list(outcome["warnings"])
-    warnings += units_report.about_hosts(plan, queue, status)
+    warnings += units_report.about_hosts(plan, queue, msgspec.to_builtins(status))
     warnings += units_report.about_settings(plan, found)
     warnings += units_report.about_preflight(checked.preflight_failure)
     failover_limits = recording.warnings(found["local_data"], queue[0].node if held else node)
@@ -157,7 +160,7 @@ def _report(
         lease_warnings = units_report.about_lease(session, plan, queue[0], found["ttl_ms"])
     warnings += lease_warnings
 
-    step = "" if has_failed else units_report.next_step(plan, found, status)
+    step = "" if has_failed else units_report.next_step(plan, found, msgspec.to_builtins(status))
     is_pending = bool(lease_warnings)
     facts = list(
         units_report.facts(plan, found, is_pending=is_pending, is_automatic=not failover_limits)

@@ -55,7 +55,7 @@ def remove(session: CommandSession, unit: str, dry_run: bool) -> None:
         if not dry_run:
             removal.apply()
     queue = survey.units(session).get(name, []) if removal.is_member else []
-    queue = [each for each in queue if each.node != status["node"]]
+    queue = [each for each in queue if each.node != status.node]
     warnings += [
         f"{each} was written or edited by hand: delete it if you no longer need it"
         for each in removal.kept

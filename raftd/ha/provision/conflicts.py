@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import closing, suppress
 from shlex import quote
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from raftd.client import discovery
 from raftd.errors import CallFailed, Invalid
@@ -31,6 +31,7 @@ from raftd.ha.provision.request import wanted_by
 from raftd.ha.systemd import properties
 from raftd.ha.systemd.unit import ADDRESS, ip_of, unescaped
 from raftd.ha.systemd.unit_set import disks_in, lock_names, other_locks
+from raftd.reports import ClusterStatus
 from raftd.workloads import agents, disk_users
 from raftd.workloads.keys import AGENTS, disks_of
 from raftd.workloads.services import Candidate
@@ -48,7 +49,7 @@ class ChildResult(NamedTuple):
     """The text that the child has written to standard error."""
 
 
-def check(session: Session, status: Mapping[str, Any], plan: Plan, *, probes: bool) -> None:
+def check(session: Session, status: ClusterStatus, plan: Plan, *, probes: bool) -> None:
     """Raise Failure if the plan must not be applied. `status` is the cluster's status. With
     `probes`, also ask the network whether another host uses one of the new addresses."""
     name = plan.unit
@@ -103,19 +104,19 @@ def check_locks(plan: Plan, queues: Mapping[str, Sequence[Candidate]]) -> None:
             )
 
 
-def _check_members(status: Mapping[str, Any], ips: Collection[str]) -> None:
+def _check_members(status: ClusterStatus, ips: Collection[str]) -> None:
     """Refuse a floating address that is also the address of a member of the cluster. A member whose
     host name cannot be resolved in time is skipped."""
 
     def print_addresses() -> None:
         # A name lookup may hang, so the first pass prints the addresses that need none.
         for flags in (socket.AI_NUMERICHOST, 0):
-            for member in status["members"]:
-                host_and_port = member["address"].partition("tcp://")[2]
+            for member in status.members:
+                host_and_port = member.address.partition("tcp://")[2]
                 host = host_and_port.rpartition(":")[0].strip("[]")
                 with suppress(OSError):
                     for *_, socket_address in socket.getaddrinfo(host.encode(), None, flags=flags):
-                        os.write(2, f"{socket_address[0]} {member['name']}\n".encode())
+                        os.write(2, f"{socket_address[0]} {member.name}\n".encode())
 
     for line in in_child(print_addresses, _RESOLVE_S).output.splitlines():
         ip, _, member_name = line.partition(" ")

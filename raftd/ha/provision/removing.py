@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import suppress
 from shlex import quote
-from typing import Any
 
-from raftd.client import calls
-from raftd.client.values import Compare, Put, Txn
+from raftd.client.values import Compare, Put
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
-from raftd.ha.cluster import survey
+from raftd.ha.cluster import conditional, node_calls, survey
 from raftd.ha.cluster.keys import below
-from raftd.ha.cluster.session import Session, fetch_status
+from raftd.ha.cluster.session import Session
 from raftd.ha.cluster.survey import Survey
 from raftd.ha.local import settings
 from raftd.ha.local.files import Files
@@ -24,6 +22,7 @@ from raftd.ha.provision.plan import agent_unit
 from raftd.ha.systemd.storage import find_storage, in_stop_order
 from raftd.ha.systemd.unit import TRIGGERS, ip_of, query
 from raftd.ha.systemd.unit_set import Graph, SetUnit, discover
+from raftd.reports import ClusterStatus
 from raftd.workloads.keys import DRAINED, HOLDS, MOVES
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
@@ -32,7 +31,7 @@ _NOTICE_S = 8.0
 """A removed node may learn of its removal only when it misses the leader and asks the others."""
 
 
-def cluster_status(session: Session) -> dict[str, Any]:
+def cluster_status(session: Session) -> ClusterStatus:
     """Return the status if the cluster has a quorum, or if this node has been removed from it.
     Otherwise, raise Failure."""
     try:
@@ -41,30 +40,28 @@ def cluster_status(session: Session) -> dict[str, Any]:
         if failure.code in {ExitCode.NO_QUORUM, ExitCode.REFUSED}:
             session.close()  # a response may still be in flight
             for _ in polls(_NOTICE_S):
-                status = fetch_status(session)
-                if status.get("removed"):
+                status = session.do(node_calls.status())
+                if status.removed:
                     return status
         raise
-    return fetch_status(session)
+    return session.do(node_calls.status())
 
 
 class Removal:
     """The removal of the set of the elected unit `name` from this host. Call `check`, and then
     `apply`. `status` is the cluster's status."""
 
-    def __init__(
-        self, session: Session, status: Mapping[str, Any], name: str, graph: Graph
-    ) -> None:
+    def __init__(self, session: Session, status: ClusterStatus, name: str, graph: Graph) -> None:
         self._session = session
         self._name = name
         self._graph = graph
-        self._node: str = status["node"]
+        self._node = status.node
         self._files = Files(name)
         self._own = OwnFiles(name)
-        self.is_member = not status.get("removed")
+        self.is_member = not status.removed
         """This host's node still belongs to the cluster."""
-        nodes = status["members"] if self.is_member else ()
-        self.unreachable = [node["name"] for node in nodes if not node["reachable"]]
+        nodes = status.members if self.is_member else ()
+        self.unreachable = [node.name for node in nodes if not node.reachable]
         """The members that may have an agent although they are not in the queue."""
         self.local_data: tuple[str, ...] = ()
         """The directories that stay in the set's record after the removal from its last host."""
@@ -279,7 +276,7 @@ class Removal:
             survey.is_queued(name, successor),
         ]
         request = Put(MOVES + name, successor.node)
-        return self._session.do(calls.txn(Txn(conditions, [request]))).succeeded
+        return conditional.write(self._session, {}, request, only_if=conditions)
 
     def _forget_if_last(self) -> None:
         """Wait a limited time until this host has left the queue for the set's lock. If no other

@@ -9,6 +9,7 @@ from raftd.ha.local.command import Command
 from raftd.ha.local.contained import ContainedCommand
 from raftd.ha.local.probes import probe
 from raftd.ha.local.settings import CheckSettings, preflight_check
+from raftd.ha.local.settings_review import has_full_pgrep
 from raftd.ha.provision.conflicts import in_child
 from raftd.ha.provision.plan import Plan
 from raftd.ha.systemd.unit import ip_of, query
@@ -19,9 +20,9 @@ _AGENT_ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin
 
 def try_check(plan: Plan) -> str | None:
     """Run the health check once. Return why it fails, an empty string if it passes, or None if
-    there is no check or its result would mean nothing."""
+    there is no check or its result would mean nothing. A `pgrep -f` would find this command."""
     check = plan.settings.check
-    if check is None or _would_find_itself(check.target):
+    if check is None or has_full_pgrep(check.target):
         return None
     if not check.runs_on_standbys(plan.names) and not is_up(plan, check.target):
         return None  # The check tests units that are not running on this host.
@@ -31,14 +32,9 @@ def try_check(plan: Plan) -> str | None:
 def try_preflight(plan: Plan) -> str | None:
     """Run the preflight command once. The result is as for `try_check`."""
     command = plan.settings.preflight
-    if not command or _would_find_itself(command):
+    if not command or has_full_pgrep(command):
         return None
     return _probe_once(preflight_check(command), ContainedCommand)
-
-
-def _would_find_itself(script: str) -> bool:
-    """Return whether the script has a `pgrep -f`, which would find this process's command line."""
-    return re.search(r"\bpgrep\b.*\s(-\w*f|--full)", script) is not None
 
 
 def _probe_once(check: CheckSettings, kind: type[Command] = Command) -> str:

@@ -11,8 +11,8 @@ from contextlib import suppress
 from typing import Any
 
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster import survey
-from raftd.ha.cluster.session import Session, fetch_status
+from raftd.ha.cluster import node_calls, survey
+from raftd.ha.cluster.session import Session
 from raftd.ha.local import settings
 from raftd.ha.local.settings import Settings
 from raftd.workloads.agents import Report
@@ -30,7 +30,7 @@ def is_private(name: str) -> bool:
 def reported_settings(session: Session, name: str) -> Settings | None:
     """Return the settings that this host's agent reports, or None if they are unknown."""
     with suppress(Failure, ValueError):
-        node = fetch_status(session)["node"]
+        node = session.do(node_calls.status()).node
         queue = survey.units(session, stale=True).get(name, [])
         report = survey.reports(session, {name: queue}).get((name, node))
         if report is not None and report.in_effect:

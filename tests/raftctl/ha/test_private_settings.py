@@ -14,11 +14,11 @@ from raftd.ha.provision.own_files import OwnFiles
 from raftd.workloads import agents
 from raftd.workloads.keys import place_of, report_of
 from raftd.workloads.status import Status
-from tests.raftctl.key_store import KeyStore
 from tests.raftd.ha.provision.conftest import own
 from tests.raftd.ha.provision.setups import apply, ask, elected
 from tests.raftd.ha.unit_graph import APP, IP, graph
 from tests.support import canned
+from tests.support.key_store import KeyStore
 
 __all__ = ["elected", "own"]
 SECRET = "PGPASSWORD=s3cret true"

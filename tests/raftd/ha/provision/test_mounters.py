@@ -8,6 +8,7 @@ from raftd.ha.cluster.session import Session
 from raftd.ha.provision.removing import Removal
 from tests.raftd.ha.provision.setups import DISK
 from tests.raftd.ha.unit_graph import APP, BOOT, graph
+from tests.support import canned
 
 pytestmark = pytest.mark.usefixtures("own")
 MOUNT = "srv-data.mount"
@@ -33,7 +34,8 @@ def removal(*facts):
     """Return the removal of app from a host that has left the cluster, so it needs no node."""
     units = graph(*USERS, *facts)
     units.units[MOUNT] = units[MOUNT]._replace(what="/dev/sdb1" if SHARED in facts else "")
-    return Removal(Session(), {"node": "node2", "removed": True}, APP, units)
+    status = canned.decoded(canned.healthy() | {"node": "node2", "removed": True})
+    return Removal(Session(), status, APP, units)
 
 
 @pytest.mark.parametrize("case", CASES)
