@@ -9,12 +9,10 @@ import click
 import msgspec
 
 from raftctl.commands.cluster import (
-    members_calls,
     members_change,
     members_keys,
     members_single,
 )
-from raftctl.commands.cluster.members_calls import ChangeRequest
 from raftctl.output import status_view, table
 from raftctl.output.command_session import CommandSession
 from raftctl.output.table import Cell, Column
@@ -25,7 +23,8 @@ from raftd import pem
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
-from raftd.ha.cluster import node_calls
+from raftd.ha.cluster import members_calls, node_calls
+from raftd.ha.cluster.members_calls import ChangeRequest
 
 F = TypeVar("F", bound=Callable[..., Any])
 

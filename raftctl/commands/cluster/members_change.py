@@ -9,16 +9,16 @@ import msgspec
 
 from raftctl.commands.cluster import (
     clients_ca,
-    members_calls,
     members_keys,
     members_units,
 )
-from raftctl.commands.cluster.members_calls import ChangeOutcome, ChangeRequest
 from raftctl.output import change_view
 from raftctl.output.command_session import CommandSession
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
+from raftd.ha.cluster import members_calls
+from raftd.ha.cluster.members_calls import ChangeOutcome, ChangeRequest
 from raftd.reports import ChangeReport
 
 

@@ -7,11 +7,11 @@ import sys
 import click
 import msgspec
 
-from raftctl.commands.cluster import members_calls
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing.completion import complete_members
 from raftctl.parsing.options import Command, pass_session
 from raftd.ha.base.text import clean
+from raftd.ha.cluster import members_calls
 
 
 @click.command(cls=Command, examples="raftctl members token node4 | ssh root@host4 raftd join")

@@ -40,16 +40,27 @@ class ChangeOutcome(msgspec.Struct, frozen=True):
 
 def change(request: ChangeRequest) -> Call[ChangeOutcome]:
     """Build a membership change. A new member whose address has no scheme gets a join token."""
-    method = "ChangeMembers"
+    if request.adds_member and "://" not in (request.address or ""):
+        return invite(request)
+    return _change_call("ChangeMembers", msgspec.to_builtins(request), request)
+
+
+def invite(request: ChangeRequest) -> Call[ChangeOutcome]:
+    """Build a change that adds a member with a join token, even if its address has a scheme."""
     parameters: Parameters = msgspec.to_builtins(request)
-    if request.adds_member and "://" not in parameters["address"]:
-        method = "InviteMember"
-        del parameters["action"]
-        if request.action == "replace":
-            parameters["replaces"] = request.name
-            parameters["name"] = parameters.pop("new_name")
-    read = reply_as(ChangeOutcome)
-    return Call(f"{NODE}.{method}", parameters, read, changes=not request.dry_run)
+    del parameters["action"]
+    if request.action == "replace":
+        parameters["replaces"] = request.name
+        parameters["name"] = parameters.pop("new_name")
+    return _change_call("InviteMember", parameters, request)
+
+
+def _change_call(
+    method: str, parameters: Parameters, request: ChangeRequest
+) -> Call[ChangeOutcome]:
+    return Call(
+        f"{NODE}.{method}", parameters, reply_as(ChangeOutcome), changes=not request.dry_run
+    )
 
 
 class Token(msgspec.Struct, frozen=True):
