@@ -18,7 +18,7 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
 from raftd.ha.cluster import records, survey
 from raftd.ha.local import settings
-from raftd.ha.local.admission import unsaved_sets, validate_set
+from raftd.ha.local.admission import validate_set
 from raftd.ha.local.files import Files
 from raftd.ha.provision.safety import Safety
 from raftd.ha.systemd.storage import find_storage
@@ -26,6 +26,7 @@ from raftd.ha.systemd.unit import elected_name, query, service_for
 from raftd.ha.systemd.unit_set import Graph, SetUnit, mount_users
 from raftd.workloads import vetoes
 from raftd.workloads.agents import FENCE_ON
+from raftd.workloads.fact_codes import Code
 from raftd.workloads.set_records import CONTAINERS, SetRecord
 
 _NODE_S = 1.0
@@ -74,16 +75,16 @@ def elect(session: CommandSession, unit: str, stops: bool, prepare: bool, valida
 def _check_set(name: str, *, saves: bool) -> tuple[Graph, list[SetUnit]]:
     """Return the set. Raises Failure if an agent would reject the set or its settings."""
     files = Files(name)
-    graph, saved = Graph(query, files.hints()), files.other_sets()
-    others = {**saved, **unsaved_sets(graph, files)}
+    graph = Graph(query, files.hints())
+    others = files.other_sets()
     verdict = validate_set(graph, name, others)
     verdict = verdict.tolerated(is_enabled=files.is_enabled())
     if saves:
         try:
             if not files.is_registered():
-                files.save(verdict.members, saved)
+                files.save(verdict.members, others)
                 files.save_users(mount_users(graph, verdict.members))
-            # A running agent of 0.6.0 or earlier saves its members, but not its storage helpers.
+            # A set that 0.6.0 or earlier has saved has no storage helpers yet.
             files.save_storage(find_storage(graph, files.members(), others, files.storage_units()))
         except OSError as error:
             raise Failure(f"cannot save the set of {name}: {error}") from None
@@ -109,7 +110,8 @@ def _lost_failover(
             report = survey.reports(session, {name: [holder]})[name, node]
             data += report.local_data
             if report.fence != FENCE_ON:
-                hazards.update(report.foreign_disks, [CONTAINERS] if report.unprotected else [])
+                is_unprotected = report.texts(Code.UNPROTECTED)
+                hazards.update(report.foreign_disks, [CONTAINERS] if is_unprotected else [])
     if pinned := safety.pinned_data(record, data):
         yield f"{name}: {vetoes.no_failover(record, pinned, node)}"
     elif unaccepted := record.needs.unaccepted(sorted(hazards)):

@@ -20,12 +20,12 @@ working agent always acts first."""
 def deadline(name: str) -> float:
     """Return when this host must remove the address NAME, in seconds of CLOCK_BOOTTIME.
 
-    The deadline is infinite without an agent, with an agent of an earlier release, and in
-    maintenance mode. Raises OSError."""
+    The deadline is infinite without an agent, and in maintenance mode. Raises OSError if it is
+    unknown."""
     path = f"{DIRECTORY}/{name.replace('/', '-')}.deadline"
     try:
         file = os.open(path, os.O_RDONLY)
-    except (FileNotFoundError, PermissionError):
+    except FileNotFoundError:
         return math.inf
     try:
         line = _read_consistently(file)

@@ -37,32 +37,28 @@ _FLUSH_S = 0.5
 """How long the exiting process waits for its log messages to be written."""
 _WATCHDOG_S = 30
 """The longest timeout of systemd's watchdog, which replaces a frozen process before the kernel
-removes its address. The unit file sets none, because a process of an earlier release may run."""
+removes its address."""
 _WATCHDOG_LEAD_S = 0.5
 """systemd's watchdog fires at least this long before the kernel removes the address."""
 
 
 def main(argv: Sequence[str]) -> int:
     """Run the program and return its exit status. The journal receives its standard error."""
-    log = Log(2)
-    # `keep` must never wait for journald, so it writes through the log's thread. `remove` prints
-    # directly, because agents of earlier releases call it in their own process, and do not expect
-    # a thread.
-    write: Callable[[str], None] = log.write if "keep" in argv else _print
+    log = Log(2)  # `keep` must never wait for journald.
     try:
         match argv:
             case ["keep", name]:
-                _keep(name, lambda text: write(_WARNING + text), log.debug)
+                _keep(name, lambda text: log.write(_WARNING + text), log.debug)
             case ["remove", name]:
                 withdraw(name)
             case _:
-                write("usage: address keep|remove 192.0.2.10/24[/eth1]")
+                log.write("usage: address keep|remove 192.0.2.10/24[/eth1]")
                 return USAGE
     except AddressError as problem:
-        write(f"{_ERROR}{problem}")
+        log.write(f"{_ERROR}{problem}")
         return problem.code
     except OSError as error:
-        write(f"{_ERROR}cannot {argv[0]} the address: {error.strerror}")
+        log.write(f"{_ERROR}cannot {argv[0]} the address: {error.strerror}")
         return FAILED
     finally:
         log.join(_FLUSH_S)
@@ -190,7 +186,3 @@ def _report_conflicts(ip: str, conflicts: Sequence[bytes]) -> None:
             return
         with open(path, "w") as file:  # noqa: PTH123
             file.writelines(f"{mac.hex(':')}\n" for mac in conflicts)
-
-
-def _print(line: str) -> None:
-    print(line, file=sys.stderr, flush=True)

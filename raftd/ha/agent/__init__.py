@@ -23,14 +23,13 @@ I/O. The other modules fall into these groups:
   host eligible again. `recorded_set` compares the `own_setup` with the set's record, and commits
   and releases this host's claim. `check_history` remembers failed health checks.
 * **The cluster.** `queue` makes all calls to the node, and `lock` adapts the client library for it.
-  `lease_choice` chooses the TTL, and `reporting` publishes the agent's report. The agents of one
-  host share the results of their polling through `shared_queries`. `node_search` finds the node,
-  and `call_log` logs failed calls. `inspection` adds local data and unreachable addresses to the
-  report, and `uptime` adds when the set was in service. `former_locks` releases the locks of units
-  that have left the set.
+  `reporting` publishes the agent's report. The agents of one host share the results of their
+  polling through `shared_queries`. `node_search` finds the node, and `call_log` logs failed calls.
+  `inspection` adds local data and unreachable addresses to the report, and `uptime` adds when the
+  set was in service. `former_locks` releases the locks of units that have left the set.
 * **Placement.** `maintenance_mode` keeps a set on its host, and `failback` brings it back.
   `flapping` slows down the moves that a health check causes. `remote_hold` outlasts a restore.
-  `isolation` gives up a failing set although the local node cannot write.
+  `isolation` gives up a failing set although the local node cannot write, with `standby_calls`.
 * **Settings.** `valid_settings` keeps the last valid settings when the file becomes invalid.
 
 raftd.ha.local starts and stops the units. raftd.workloads defines the records in the store, and

@@ -6,7 +6,6 @@ import math
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING
 
 from raftd.errors import CallFailed
 from raftd.ha.agent import valid_settings
@@ -34,6 +33,7 @@ from raftd.ha.local.check import Check
 from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
 from raftd.ha.local.notifications import STOP, Notifications
+from raftd.ha.local.preflight import load_preflight
 from raftd.ha.local.runner import Runner
 from raftd.ha.local.settings import Settings
 from raftd.ha.local.shared_disks import SharedDisks
@@ -42,11 +42,9 @@ from raftd.ha.local.turns import RELOAD
 from raftd.ha.local.uuids import Uuids
 from raftd.ha.systemd.mounts import mount_point
 from raftd.workloads.agents import Report
+from raftd.workloads.fact_codes import AgentFact, Code
 from raftd.workloads.services import FAILED_CHECK
 from raftd.workloads.status import Status
-
-if TYPE_CHECKING:
-    from raftd.ha.local.preflight import Preflight
 
 POLL_S = 1.0
 """How often the agent polls for changes that administrators have made."""
@@ -59,14 +57,7 @@ STUCK_S = 5.0
 class Agent:
     """The long-lived components and shared operations that `Election` and `HolderStates` use."""
 
-    def __init__(
-        self,
-        settings: Settings,
-        queue: Queue,
-        host: Host,
-        files: Files,
-        preflight: Preflight | None = None,
-    ) -> None:
+    def __init__(self, settings: Settings, queue: Queue, host: Host, files: Files) -> None:
         self.name = queue.unit
         self.queue = queue
         self.host = host
@@ -100,11 +91,11 @@ class Agent:
         self.service_check = self._check
         """The health check, if it runs only while the set runs here. Its failure stops the set.
         At most one of the two checks is set: see `find_set`."""
-        self.preflight = preflight
+        self.preflight = load_preflight(settings.preflight, host, files)
         self._former_locks = FormerLocks(queue, self._stopper)
         self._warning = ""
         """The last refusal that `warn` was given, so that each refusal is logged only once."""
-        self._set_warning = ""
+        self._set_warning: AgentFact | None = None
         """The warning of the last verdict, for the agent's report."""
         self._refresh_at = 0.0
         """When the unit files are next examined."""
@@ -221,11 +212,13 @@ class Agent:
             self.recorded.update()
         own_disks = self.recorded.other_file_systems if self.state is State.WAITING else ()
         has_failed_check = self.eligibility.failure.startswith(FAILED_CHECK)
+        facts = [AgentFact(Code.NOTIFY_FAILED, self.notifications.failure)]
+        if self._set_warning is not None:
+            facts.append(self._set_warning)
         known = Report(
             failure=failure,
-            settings=self._set_warning,
+            facts=tuple(facts),
             failed_jobs=self.runner.failed_jobs if self.is_running else (),
-            notify_failure=self.notifications.failure,
             awaited_holder=self.blockers.hold.awaited,
             check_series=self.history.last.series,
             missed_grace=self.history.last.missed_grace and has_failed_check,
@@ -387,9 +380,10 @@ class Agent:
     def find_set(self, wait: Wait) -> Verdict:
         """Rediscover the set, and adapt the lease margins and the health check to its units."""
         verdict = self.runner.refresh(wait)
-        if verdict.refusal is None and verdict.warning not in {"", self._set_warning}:
-            self.host.log(f"<4>{verdict.warning}")
-        self._set_warning = verdict.warning
+        warning = verdict.warning
+        if verdict.refusal is None and warning is not None and warning != self._set_warning:
+            self.host.log(f"<4>{warning.text}")
+        self._set_warning = warning
         names = [unit.name for unit in self.runner.members]
         self.tenure.update_members(names)
         if (check := self._check) is not None:

@@ -16,7 +16,7 @@ from raftd.errors import CallFailed
 from raftd.ha.agent.queue import Queue
 from raftd.ha.local.files import Files
 from raftd.ha.local.settings import GRACE_S, Settings
-from raftd.workloads import agents, services
+from raftd.workloads import agents, services, stored_json
 from raftd.workloads.keys import SERVICES
 
 MAX_GRACE_S = 900.0
@@ -45,8 +45,7 @@ class CheckHistory:
         is_configured = settings.pins_grace or grace_s != GRACE_S
         self._fixed_s = grace_s if is_configured else None
         """The grace period in the settings, which never doubles. None if the default applies."""
-        saved_fields = services.fields(Record()._asdict(), files.state("history"))
-        self.last = Record(**saved_fields)
+        self.last = stored_json.decode(Record(), files.state("history"))
 
     @property
     def grace_s(self) -> float:

@@ -179,8 +179,8 @@ class Clearance:
     def claim_locks(self) -> bool:
         """Queue for the locks of the set's other units, and return whether this host has them all.
 
-        The locks of bare IPs come last. Otherwise a blocked set would take them ahead of a running
-        set whose agent has not been upgraded yet, and would displace that set after the upgrade."""
+        The locks of bare IPs come last, as with agents of 0.7.0. If one agent queued for all locks
+        together, it could get an IP while another gets the unit, and both would wait forever."""
         other_locks = self._runner.other_locks
         if other_locks == self._claimed:
             return True

@@ -234,8 +234,8 @@ class Election:
                 self._host.report_status(f"stopping {self._name}: {self._describe_holder()}")
                 tenure.mark_unconfirmed()
                 return Event.INTRUDED
-            if not tenure.may_be_running and tenure.choice.poll_improvement(tenure.margins):
-                ttl_s = tenure.choice.wanted.ttl_s
+            if not tenure.may_be_running and tenure.margins != tenure.wanted:
+                ttl_s = tenure.wanted.ttl_s
                 raise Interrupt(Event.LOST, f"rejoining the queue with a TTL of {ttl_s:g} s")
             if place.waiting != reported_position:
                 reported_position = place.waiting

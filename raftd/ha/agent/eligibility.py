@@ -13,7 +13,7 @@ import json
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from raftd.workloads.services import fields
+from raftd.workloads import stored_json
 from raftd.workloads.status import VETOED, Status
 
 MAX_RETRY_DELAY_S = 60.0
@@ -23,8 +23,6 @@ SHORT_RUN_S = 10.0
 """After a run shorter than this, two consecutive failures mark the host as broken, not three."""
 STABLE_RUN_S = 300.0
 """If the set has run for this long, earlier failures are forgotten."""
-_JSON_NAMES = ("failure", "count", "rest_s", "rests_until", "is_broken", "offers_at", "is_offered")
-"""The names under which all releases pass the fields of `Eligibility`, in the same order."""
 
 
 class Eligibility(NamedTuple):
@@ -95,13 +93,24 @@ class Eligibility(NamedTuple):
         )
 
 
+class _Stored(NamedTuple):
+    """The fields of `Eligibility`, in the same order, under the names that a reload passes."""
+
+    failure: str
+    count: int  # type: ignore[assignment]  # This hides a method of tuples.
+    rest_s: float
+    rests_until: float
+    is_broken: bool
+    offers_at: float
+    is_offered: bool
+
+
 def encode(eligibility: Eligibility) -> str:
     """Return the text in which an agent passes its failures to its successor in a reload."""
-    return json.dumps(dict(zip(_JSON_NAMES, eligibility, strict=True)))
+    return json.dumps(_Stored(*eligibility)._asdict())
 
 
 def decode(text: str) -> Eligibility:
     """Parse the result of `encode`. Missing and invalid fields get their defaults."""
-    defaults = json.loads(encode(Eligibility()))
-    values = defaults | fields(defaults, text)
-    return Eligibility(*(values[name] for name in _JSON_NAMES))
+    defaults = _Stored(*Eligibility())
+    return Eligibility(*stored_json.decode(defaults, text))

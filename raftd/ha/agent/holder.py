@@ -315,7 +315,7 @@ class HolderStates:
         self._check_lease()
         with suppress(CallFailed):
             # Another host ranks higher, for example after a move request or a drain.
-            self.switchover.yield_if_outranked(self._place, queue_status, is_healthy=is_healthy)
+            self.switchover.yield_if_outranked(self._place, is_healthy=is_healthy)
             # The set is still active, but is in a crash loop or has lost its disk or a program.
             self._leave_if_failing()
 

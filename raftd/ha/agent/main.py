@@ -6,7 +6,6 @@ from __future__ import annotations
 import os
 import sys
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from raftd.ha.agent import eligibility, node_search, valid_settings
 from raftd.ha.agent.agent import Agent
@@ -22,9 +21,6 @@ from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
 from raftd.ha.systemd.unit import elected_name
 from raftd.memory_lock import lock_memory
-
-if TYPE_CHECKING:
-    from raftd.ha.local.preflight import Preflight
 
 _ELIGIBILITY = "RAFTD_ELECT_FITNESS"
 """A reload must not make a broken host eligible, so this variable carries its failures over."""
@@ -62,7 +58,7 @@ def run_agent(name: str, node: str | None, socket: str | None, *, only_stops: bo
         node_search.check_choice(node, socket)
     except Failure as failure:  # raised later, because the set may be running here
         problem = failure
-    agent = Agent(chosen, queue, host, files, load_preflight(chosen, host, files))
+    agent = Agent(chosen, queue, host, files)
     inherited_eligibility = os.environ.pop(_ELIGIBILITY, "")
     agent.set_eligibility(eligibility.decode(inherited_eligibility))
     inherited_token = os.environ.pop(_TOKEN, "0")
@@ -79,16 +75,6 @@ def run_agent(name: str, node: str | None, socket: str | None, *, only_stops: bo
         os.environ[_TOKEN] = str(agent.tenure.token)
         _reexecute(host)
     queue.close()
-
-
-def load_preflight(chosen: settings.Settings, host: Host, files: Files) -> Preflight | None:
-    """Return the runner of the preflight command. Without a command, discard any saved result."""
-    if not chosen.preflight:
-        files.save_state("preflight", "")
-        return None
-    from raftd.ha.local.preflight import Preflight  # noqa: PLC0415 - most sets do not need it
-
-    return Preflight(chosen.preflight, host, files)
 
 
 def _reexecute(host: Host) -> None:

@@ -7,24 +7,23 @@ acquires the lock, its node has already applied everything that was written befo
 from __future__ import annotations
 
 import time
-from binascii import a2b_base64
 from collections.abc import Callable, Coroutine, Sequence
-from contextlib import suppress
 from itertools import takewhile
 from typing import Any, TypeVar
 
 from raftd.client import calls
 from raftd.client.blocking import BlockingNetwork, run
-from raftd.client.calls import Call, LockRequest, Parameters, wire
+from raftd.client.calls import Call, LockRequest
 from raftd.client.connection import Meanwhile
-from raftd.client.leases import MIN_TTL_S
 from raftd.client.pool import Network, Pool
-from raftd.client.protocol import LEASES, NODE
+from raftd.client.protocol import daemon_timeout_ms
 from raftd.client.values import Compare, Delete, Item, Put, Txn
-from raftd.errors import CallFailed, Invalid, NoQuorum
+from raftd.errors import CallFailed, NoQuorum
+from raftd.ha.agent import standby_calls
 from raftd.ha.agent.decisions import Placement
 from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.base.margins import Margins
+from raftd.ha.cluster import lease_calls, node_calls
 from raftd.workloads import agents, preferences, services
 from raftd.workloads.keys import (
     AGENTS,
@@ -39,42 +38,16 @@ from raftd.workloads.keys import (
     place_of,
 )
 from raftd.workloads.preferences import Preference
-from raftd.workloads.readiness import why_not_ready
-from raftd.workloads.services import Candidate, Move, by_unit
+from raftd.workloads.services import Candidate, Move
 from raftd.workloads.status import Status
 
 T = TypeVar("T")
 
 TIMEOUT_S = 2.0
-_DIRECT_RESERVE = 0.66
-"""Only a direct session may reserve this fraction of a short TTL. Below feature level 4, the node
-refuses it, because too little time would be left for an election."""
-
-
-class _QuickCall(Call[T]):
-    """A call for which the node waits only briefly for other members."""
-
-    wait_s = 0.05
-
-    def within(self, seconds: float | None) -> Parameters:
-        return super().within(min(seconds or TIMEOUT_S, self.wait_s))
-
-
-class _RollCall(_QuickCall[T]):
-    """A call that gives slow members more time to show that they are reachable."""
-
-    wait_s = 0.5
-
-
-class _InstantCall(_QuickCall[T]):
-    """A call that takes no timeout, because the node responds from its memory."""
-
-    def within(self, seconds: float | None) -> Parameters:
-        return self.parameters
-
-
-class _PeerCall(Call[T]):
-    """A call that other members carry out. Its success does not show that this node can write."""
+_QUICK_STATUS = node_calls.status(daemon_timeout_ms(0.05))
+"""For this call, the node waits only briefly for other members."""
+_PATIENT_STATUS = node_calls.status(daemon_timeout_ms(0.5))
+"""This call gives slow members more time to show that they are reachable."""
 
 
 def is_queued(unit: str, lease: int) -> Compare:
@@ -117,41 +90,21 @@ class Queue:
 
     def join(self, state: str, lease: int | None, margins: Margins) -> QueuePlace:
         """Join the queue with a new lease, or resume `lease` if this host already has one."""
-        # The default times are not sent, because a node of raftd 0.1 does not know the parameters.
+        # The default TTL is left to the node, which lengthens it if its elections are slow.
         # `only_addresses` describes the set and is not a time, so the comparison ignores it.
         is_default = margins._replace(only_addresses=False) == Margins()
         ttl_s = None if is_default else margins.ttl_s
-        return self._join(state, lease, ttl_s, margins.term_s)
-
-    def join_direct(self, state: str, margins: Margins) -> QueuePlace | None:
-        """Like `join` with a new lease, but return None if sessions are not direct yet."""
-        try:
-            place = self._join(state, None, margins.ttl_s, margins.ttl_s * _DIRECT_RESERVE)
-        except Invalid:
-            return None
-        place.set_reserve(margins.term_s)
+        request = LockRequest(f"{UNITS}{self.unit}", state, keep=True)
+        timeout_s = self._timeout_s()
+        opening = QueuePlace.open(self._pool, margins.term_s, timeout_s, request, lease, ttl_s)
+        place = self._run("Session", opening, needs_quorum=True)
+        place.set_state(state if lease is None else "")
         return place
-
-    def probe_direct_leases(self) -> bool:
-        """Return whether new sessions are direct. If they are not, this call writes nothing."""
-        with suppress(Invalid):
-            self.try_session(MIN_TTL_S, MIN_TTL_S * _DIRECT_RESERVE, self._timeout_s())
-            return True
-        return False
 
     def try_session(self, ttl_s: float, reserve_s: float, timeout_s: float) -> None:
         """Open and close a session. Raises Invalid if the node rejects its times."""
         session = run(QueuePlace.open(self._pool, reserve_s, timeout_s, ttl=ttl_s))
         session.release()
-
-    def _join(
-        self, state: str, lease: int | None, ttl_s: float | None, reserve_s: float
-    ) -> QueuePlace:
-        request = LockRequest(f"{UNITS}{self.unit}", state, keep=True)
-        opening = QueuePlace.open(self._pool, reserve_s, self._timeout_s(), request, lease, ttl_s)
-        place = self._run("Session", opening, needs_quorum=True)
-        place.set_state(state if lease is None else "")
-        return place
 
     def extend(self, place: QueuePlace) -> None:
         """Renew a direct lease with the grace period, so that it outlasts a short absence."""
@@ -161,12 +114,11 @@ class Queue:
     def candidates(self, unit: str | None = None, *, stale: bool = True) -> list[Candidate]:
         """Return the holder of a unit's lock, followed by the hosts that wait for it."""
         unit = unit or self.unit
-        parameters = {"lock": wire(f"{UNITS}{unit}"), "stale": stale}
-        call = Call(f"{LEASES}.Locks", parameters, lambda reply: by_unit(reply["claims"]))
-        return self._do(call).get(unit, [])
+        by_unit = self._do(lease_calls.candidates(unit, stale=stale), needs_quorum=not stale)
+        return by_unit.get(unit, [])
 
     def get(self, key: str, *, stale: bool = True) -> Item | None:
-        return self._do(calls.get(key, None, stale=stale))
+        return self._do(calls.get(key, None, stale=stale), key, needs_quorum=not stale)
 
     def drained(self) -> set[str]:
         return {key.removeprefix(DRAINED) for key in self.keys(DRAINED)}
@@ -174,8 +126,8 @@ class Queue:
     def keys(self, prefix: str) -> list[str]:
         return [item.key for item in self.page(prefix).items]
 
-    def page(self, prefix: str) -> calls.KeysPage:
-        return self._do(calls.keys(prefix, stale=True))
+    def page(self, prefix: str, after: str | None = None) -> calls.KeysPage:
+        return self._do(calls.keys(prefix, after=after, stale=True), prefix, needs_quorum=False)
 
     def reports(self) -> dict[int | None, agents.Report]:
         """Return the reports of the unit's agents by their leases."""
@@ -184,40 +136,35 @@ class Queue:
 
     def member_hosts(self) -> dict[str, str]:
         """Return a map from each member's host name or IP address to the member's name."""
-
-        def read(reply: Parameters) -> dict[str, str]:
-            names_by_host = {}
-            for member in reply["status"]["members"]:
-                _, _, host_and_port = member["address"].partition("tcp://")
-                host, _, _ = host_and_port.rpartition(":")
-                if host:
-                    names_by_host[host.strip("[]")] = member["name"]
-            return names_by_host
-
-        return self._do(_QuickCall(f"{NODE}.GetStatus", {}, read))
+        names_by_host = {}
+        for member in self._do(_QUICK_STATUS, needs_quorum=False).members:
+            _, _, host_and_port = member.address.partition("tcp://")
+            host, _, _ = host_and_port.rpartition(":")
+            if host:
+                names_by_host[host.strip("[]")] = member.name
+        return names_by_host
 
     def ready_nodes(self, *, is_patient: bool) -> set[str]:
         """Return the members that respond and can write. `is_patient` gives them more time."""
-        call_type = _RollCall if is_patient else _QuickCall
-        reply = self._do(call_type(f"{NODE}.GetStatus", {}, dict))
-        members = reply["status"]["members"]
-        has_leader = any(member["role"] == "leader" for member in members)
+        call = _PATIENT_STATUS if is_patient else _QUICK_STATUS
+        members = self._do(call, needs_quorum=False).members
+        has_leader = any(member.role == "leader" for member in members)
         if not has_leader and not is_patient:
             return set()  # only the leader's response shows which members are behind
-        return {member["name"] for member in members if not why_not_ready(member)}
+        return {member.name for member in members if not member.why_not_ready}
 
     def identity(self) -> tuple[str, str]:
         """Return the name of the local node, and the ID of its cluster."""
-        reply = self._do(_InstantCall(f"{NODE}.GetVersion", {}, dict))
-        return reply["node"], reply.get("cluster_id") or ""
+        version = self._do(node_calls.version(), needs_quorum=False)
+        return version.node, version.cluster_id
 
     def old_cluster(self) -> str:
         """Describe the running cluster that this one was restored or recovered from, if any."""
         if self.get(OLD_VOTERS) is None:
             return ""
-        reply = self._do(_QuickCall(f"{NODE}.GetStatus", {}, dict))
-        causes = {finding["code"]: finding["cause"] for finding in reply["status"]["findings"]}
-        return str(causes.get("old-cluster-running", ""))
+        findings = self._do(_QUICK_STATUS, needs_quorum=False).findings
+        causes = {finding.code: finding.cause for finding in findings}
+        return causes.get("old-cluster-running", "")
 
     def write(self, *operations: Put | Delete, only_if: Sequence[Compare] = ()) -> bool:
         """Run a transaction, and return whether its conditions were true."""
@@ -234,26 +181,21 @@ class Queue:
 
     def find_standby(self, lease: int, *, allow_drained: bool) -> str | None:
         """Return another member that confirms that it can take the set over, or None."""
-        parameters = {"unit": self.unit, "lease": lease, "allow_drained": allow_drained}
-        reply = self._do(_PeerCall(f"{LEASES}.FindStandby", parameters, dict))
-        node: str | None = reply["node"]
-        return node
+        call = standby_calls.find_standby(self.unit, lease, allow_drained=allow_drained)
+        return self._do(call, needs_quorum=False)
 
     def hand_over(self, lease: int, reason: str) -> str:
         """Revoke the lease through another member, and return the `result` of that call."""
-        parameters = {"unit": self.unit, "lease": lease, "reason": reason}
-        reply = self._do(_PeerCall(f"{LEASES}.HandOver", parameters, dict))
-        return str(reply["result"])
+        return self._do(standby_calls.hand_over(self.unit, lease, reason), needs_quorum=False)
 
-    def _do(self, call: Call[T]) -> T:
-        """Make a call, and record its result under a name such as "Get raftd/moves/app.service"."""
+    def _do(self, call: Call[T], key: str = "", *, needs_quorum: bool = True) -> T:
+        """Make a call, and record its result under a name such as "Get raftd/moves/app.service".
+
+        With `needs_quorum`, a success shows that the local node is part of a working cluster."""
         _, _, method = call.method.rpartition(".")
-        encoded_key = call.parameters.get("key") or call.parameters.get("prefix") or ""
-        key = a2b_base64(encoded_key).decode(errors="replace")
         name = f"{method} {key}".strip()
-        is_local = call.parameters.get("stale") or isinstance(call, _QuickCall | _PeerCall)
         request = self._pool.do(call, self._timeout_s(), self._meanwhile)
-        return self._run(name, request, needs_quorum=not is_local)
+        return self._run(name, request, needs_quorum=needs_quorum)
 
     def _run(self, name: str, call: Coroutine[Any, Any, T], *, needs_quorum: bool) -> T:
         try:
@@ -348,7 +290,7 @@ class Queue:
         page = self.page(UNITS)
         items = list(page.items)
         while page.more:
-            page = self._do(calls.keys(UNITS, after=page.items[-1].key, stale=True))
+            page = self.page(UNITS, after=page.items[-1].key)
             items += page.items
         locks = set()
         for item in items:

@@ -45,7 +45,7 @@ class Switchover:
         """The holder yields a running set because its health check fails."""
         self._dequeue_at = 0.0
 
-    def yield_if_outranked(self, place: QueuePlace, queue_status: str, *, is_healthy: bool) -> None:
+    def yield_if_outranked(self, place: QueuePlace, *, is_healthy: bool) -> None:
         """Raise Interrupt if another host should take over now. Raises CallFailed."""
         agent = self._agent
         placement = self._queue.placement(place, uses_preferences=self.uses_preferences)
@@ -66,10 +66,6 @@ class Switchover:
         is_by_check = placement.request is None and successor.reason == Status.AILING
         if not self._prepare_move(successor, is_by_check=is_by_check, is_healthy=is_healthy):
             return
-        if not self._tenure.may_be_running and Status.of(queue_status) is not Status.WAITS:
-            # An agent of raftd 0.1 may rank the hosts differently, and pass the lock back. The
-            # pause limits how fast the lock can go back and forth.
-            self._tenure.pause()
         message = f"releasing the lock: this host leaves {agent.name} to {successor.node}"
         raise Interrupt(Event.YIELDED, message, successor.reason)
 

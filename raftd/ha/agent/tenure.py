@@ -17,7 +17,6 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from raftd.errors import EXPIRED, CallFailed, LeaseLost
-from raftd.ha.agent.lease_choice import LeaseChoice
 from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.agent.queue import TIMEOUT_S, Queue
 from raftd.ha.agent.tenure_states import Change, Claim, Enforcer, Position, Run, after, allows
@@ -46,7 +45,10 @@ class Tenure:
     Only `_apply` changes `position`. The other attributes are the data of its states."""
 
     def __init__(self, settings: Settings, queue: Queue, host: Host, files: Files) -> None:
-        self.choice = LeaseChoice(settings, queue, host)
+        self._settings = settings
+        self.wanted = settings.margins
+        """The margins of the next new lease, which depend on the settings and the set's units."""
+        self.choice = self
         self._queue = queue
         self._host = host
         self._files = files
@@ -111,16 +113,15 @@ class Tenure:
     def update_members(self, units: Collection[str]) -> None:
         """Adapt the margins to the set's units. A set of addresses that gains a service keeps its
         lease, but must begin to stop earlier."""
-        self._units = units
-        self.choice.update_members(units)
-        self.margins = self.margins._replace(only_addresses=self.choice.wanted.only_addresses)
+        self.wanted = self._settings.margins_for(units)
+        self.margins = self.margins._replace(only_addresses=self.wanted.only_addresses)
         if self.place is not None:
             self.place.set_reserve(self.margins.term_s)
 
     def join(self, state: str) -> QueuePlace:
         """Get a place in the queue, unless there is one. Raises CallFailed."""
         if self.position.claim is Claim.INHERITED:
-            if self.may_be_running or self.choice.accepts(self.margins):
+            if self.may_be_running or self.margins == self.wanted:
                 self._resume(state)
             else:
                 self._apply(Change.RELEASED)
@@ -130,9 +131,8 @@ class Tenure:
             self.lease = 0
             self._apply(Change.REVOKED)
         if self.position.claim is Claim.NO_LEASE:
-            # A held address can outlive its lease, and an old process does not enforce a deadline.
-            falls_back = bool(self.hold) and self._files.runs_earlier_release(self._units)
-            self.place, self.margins = self.choice.join(state, falls_back=falls_back)
+            self.place = self._queue.join(state, None, self.wanted)
+            self.margins = self.wanted
             self.lease = self.place.lease
             self._apply(Change.JOINED)
             self._save()
@@ -399,8 +399,8 @@ class Tenure:
 
         If the agent freezes, the next one must still have time to kill the set, so the timeout
         shrinks as the kill time approaches. Addresses remove themselves at the deadline, so their
-        agent is replaced only after that has happened. With a lease that is not direct, their
-        processes may be those of an earlier release."""
+        agent is replaced only after that has happened. That applies only to a direct lease: any
+        other may be from before addresses enforced a deadline."""
         margins = self.margins
         if self._time_left_s(margins.ttl_s / 2) > WATCHDOG_S:
             return WATCHDOG_S  # nothing runs, the set is held, or a grace period applies

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pwd
 import time
 
 from raftd.quantities import duration, size
@@ -43,8 +44,6 @@ def who(uid: int | None, node: str | None, client: str | None = None) -> str:
 
 
 def _user(uid: int) -> str:
-    import pwd  # noqa: PLC0415 - only the log needs it
-
     try:
         return pwd.getpwuid(uid).pw_name
     except (KeyError, OverflowError):

@@ -6,6 +6,7 @@ empty result. The agent must not block, so it uses `Systemctl` in raftd.ha.local
 
 from __future__ import annotations
 
+import subprocess
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
@@ -36,8 +37,6 @@ def run(
     inherits: Sequence[int] = (),
 ) -> str:
     """Run a program, and return its standard output. Raises ProgramFailed."""
-    import subprocess  # noqa: PLC0415 - it would cost each agent 1 MB, and slow every command
-
     try:
         child = subprocess.Popen(  # noqa: S603 - our own words
             words,

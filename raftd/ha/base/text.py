@@ -56,7 +56,8 @@ def columns(text: str) -> int:
     """Return the width of clean text in terminal columns."""
     if text.isascii():
         return len(text)
-    from unicodedata import combining, east_asian_width  # noqa: PLC0415 - rarely needed
+    # The address process loads this module for `clean`, and must not load these tables.
+    from unicodedata import combining, east_asian_width  # noqa: PLC0415
 
     width = len(text)
     for char in filterfalse(str.isascii, text):

@@ -78,13 +78,7 @@ class WatchdogFiles:
     def __init__(self, top: str = "") -> None:
         self._run = f"{top}{_RUN}"
         self._saved = f"{top}{_SAVED}"
-        path = f"{self._run}/keeper"
-        # Any user may have opened the file of 0.4.0 or earlier, and could take a read lock on it.
-        with suppress(FileNotFoundError), open(path, "rb", 0) as old:
-            if os.fstat(old.fileno()).st_mode & 0o077:
-                os.lockf(old.fileno(), os.F_TEST, 0)  # fails only for a daemon's write lock
-                remove(path)
-        self._own = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
+        self._own = os.open(f"{self._run}/keeper", os.O_RDWR | os.O_CREAT, 0o600)
         os.lockf(self._own, os.F_TLOCK, 0)
         self.publish_state(b"")
 

@@ -18,12 +18,11 @@ from raftd.ha.systemd.unit import (
     TRIGGERS,
     Unit,
     check_loaded,
-    elected_by,
     ip_of,
     service_for,
 )
 from raftd.ha.systemd.unit_set import Graph, SetUnit, discover, lock_names, side_triggers
-from raftd.workloads import dangers
+from raftd.workloads.fact_codes import AgentFact, Code
 
 Sets = Mapping[str, Sequence[SetUnit]]
 """The members of each set, by the name of its elected unit."""
@@ -58,22 +57,19 @@ class Verdict(NamedTuple):
         return self
 
     @property
-    def warning(self) -> str:
-        """The warning that an agent reports if it keeps running, or an empty string."""
+    def warning(self) -> AgentFact | None:
+        """The warning that an agent reports if it keeps running."""
         if self.refusal is None:
-            return self.at_boot
+            return AgentFact(Code.UNIT_ENABLED, self.at_boot) if self.at_boot else None
         if self.can_continue and not self.at_boot:
             # systemd cannot load the elected unit, which `StartBlockers` already reports.
-            return ""
-        return f"{dangers.REFUSED_SET}: {self.refusal}"
+            return None
+        text = f"the agent's next start will be refused: {self.refusal}"
+        return AgentFact(Code.SET_REFUSED, text)
 
 
 def unsaved_sets(graph: Graph, files: Files) -> Sets:
-    """Discover the sets of running raftd 0.1 agents, which do not save their sets."""
-    agents = files.unregistered_agents()
-    graph.load(agents)
-    roots = [elected_by(agent) for agent in agents if graph[agent].is_active]
-    return {root: discover(graph, root) for root in roots}
+    return {}
 
 
 def validate_set(graph: Graph, name: str, others: Sets, *, fences: bool = False) -> Verdict:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 
 from raftd.ha.base.text import clean, cut
 from raftd.ha.local.command import Command, redacted
@@ -17,7 +17,7 @@ from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
 from raftd.ha.local.probes import probe
 from raftd.ha.local.settings import CheckSettings
-from raftd.workloads.services import fields
+from raftd.workloads import stored_json
 
 _STALE_S = 15.0
 """A saved state is ignored if its next result has been overdue for this long."""
@@ -67,7 +67,7 @@ class Check:
         """The child process of the current probe."""
         self._probe_began = 0.0
 
-        saved_fields = fields(asdict(CheckState()), files.state(self.STATE_KIND))
+        saved_fields = stored_json.valid_fields(CheckState, files.state(self.STATE_KIND))
         self.state = CheckState(**saved_fields)
         last_activity_at = max(self.state.began_at, self.state.probed_at)
         next_result_at = last_activity_at + settings.interval_s + settings.timeout_s

@@ -37,7 +37,7 @@ class Command:
         """The exit status, or the number of the fatal signal. None until the exit is noticed."""
         self.problem = ""
         self._pid = 0
-        self._errors = _file_in_memory()  # a pipe could fill up
+        self._errors = os.memfd_create("errors")  # a pipe could fill up
         try:
             self._pid = self._fork(work)
         except OSError as error:
@@ -126,7 +126,7 @@ class SystemctlCommand(Command):
 
     def __init__(self, words: tuple[str, ...], log: Callable[[str], None]) -> None:
         self._log = log
-        self._output = _file_in_memory()
+        self._output = os.memfd_create("output")
         super().__init__(lambda: os.execvp("systemctl", ["systemctl", *words]))  # noqa: S606, S607
 
     def _prepare_child(self) -> None:
@@ -194,13 +194,6 @@ def _reap(pids: list[int]) -> list[int]:
         if not reaped_pid:
             remaining.append(pid)
     return remaining
-
-
-def _file_in_memory() -> int:
-    """Return the descriptor of a new file that has no name and uses no disk."""
-    if hasattr(os, "memfd_create"):  # a Python that is built for old kernels lacks it
-        return os.memfd_create("output")
-    return os.open("/dev/shm", os.O_TMPFILE | os.O_RDWR, 0o600)  # noqa: S108 - it has no name
 
 
 def _read_and_close(file: int) -> str:

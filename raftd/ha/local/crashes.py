@@ -8,10 +8,12 @@ read only after a unit of the set has started or stopped.
 
 from __future__ import annotations
 
-import json
 import math
 import os
 from collections.abc import Sequence
+from contextlib import suppress
+
+import msgspec
 
 from raftd.ha.local.command import Command
 from raftd.ha.local.host import Host
@@ -29,6 +31,13 @@ TIMEOUT_S = 20.0
 RECENT_S = 30.0
 """A crash loop counts only for this long after its last crash, so a recovered set does not move."""
 _MAX_MESSAGES = 1000
+
+
+class _Message(msgspec.Struct, frozen=True, rename="upper"):
+    """A line in the output of a `JournalQuery`."""
+
+    message_id: str
+    invocation_id: str
 
 
 class Crashes:
@@ -132,11 +141,10 @@ class JournalQuery:
 def crashed(journal: str) -> set[str]:
     """Return the IDs of the invocations that have both failed and been restarted, given the output
     of a `JournalQuery`."""
-    invocations_by_message: dict[str, set[str]] = {FAILED: set(), RESTARTED: set()}
+    messages = []
     for line in journal.splitlines():
-        try:
-            entry = json.loads(line)
-            invocations_by_message[entry["MESSAGE_ID"]].add(entry["INVOCATION_ID"])
-        except (ValueError, LookupError, TypeError):
-            continue  # a warning of journalctl, or a truncated line
-    return invocations_by_message[FAILED] & invocations_by_message[RESTARTED]
+        with suppress(ValueError):  # a warning of journalctl, or a truncated line
+            messages.append(msgspec.json.decode(line, type=_Message))
+    failed = {message.invocation_id for message in messages if message.message_id == FAILED}
+    restarted = {message.invocation_id for message in messages if message.message_id == RESTARTED}
+    return failed & restarted

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import os
 import signal
 import struct
@@ -66,8 +67,6 @@ def clear_disk(source: str, directory: str, set_directories: Collection[str]) ->
 def kill_users(major: int, minor: int) -> None:
     """Send SIGKILL to every process that uses the file system on a device, in any mount namespace.
     A process that waits for frozen I/O does not exit yet, but never runs its own code again."""
-    import ctypes  # noqa: PLC0415 - a move waits for this module, and rarely needs to kill
-
     statx = ctypes.CDLL(None).statx
     status = ctypes.create_string_buffer(_STATX_BYTES)
 

@@ -2,11 +2,10 @@
 
 /run/raftd-elect/NAME           The permit. Each unit of the set has a drop-in, the guard, with
                                 ConditionFileNotEmpty= for it. While this host may run the set, it
-                                has the lease and `until` in ms. An agent of raftd 0.1 keeps the
-                                same there for its own use, so the guard never blocks one.
+                                has the lease and `until` in ms.
 /run/raftd-elect/NAME.lease     The agent's lease and its times, for the next process. A newline
                                 at its end tells the set's addresses to enforce `until`. There is
-                                none in maintenance mode, and earlier releases write none.
+                                none in maintenance mode.
 /run/raftd-elect/IP-24.deadline A link to that file for each address: see raftd.ha.address.deadline.
 /run/raftd-elect/NAME.fenced    The lease, if it was taken with the margins of a fence.
 /run/raftd-elect/NAME.agent     Exists while an agent manages the set.
@@ -22,7 +21,6 @@
 /etc/raftd/elected/NAME.users   A line for each unit outside the set that requires a mount of it,
                                 with the kind of its guard: Assert or Condition.
 /etc/raftd/elected/NAME.storage A line for each unit in `Storage.guarded`, with its control group.
-                                It is separate because agents of 0.6.0 rewrite the other two files.
 /etc/raftd/elected/NAME.hold    The lease of a hold on this host.
 /etc/raftd/elected/NAME.holder  The node and the cluster ID of a hold on another host.
 /etc/raftd/elected/NAME.settings  The last valid settings, for the next boot. Only root can read it.
@@ -40,7 +38,7 @@ from __future__ import annotations
 
 import fcntl
 import os
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -62,8 +60,6 @@ from raftd.ha.systemd.unit_set import SetUnit
 
 TOP = ""
 """The prefix of all paths, which tests replace."""
-_INSTALLED_NS = os.stat(__file__).st_ctime_ns
-"""When this version was installed. It is read once, because an upgrade may remove the file."""
 
 
 class SavedLease(NamedTuple):
@@ -134,14 +130,8 @@ class Files(HostFiles):
                     os.unlink(link)
 
     def load_lease(self) -> SavedLease | None:
-        """Return the lease that `save_lease` or an agent of raftd 0.1 has saved, or None."""
+        """Return the lease that `save_lease` has saved, or None."""
         record = numbers_in(f"{self._permit}.lease")
-        permit = numbers_in(self._permit)
-        if len(permit) == 2:
-            lease, until_ms = permit
-            # An agent of raftd 0.1 writes only the permit, so the record lacks its lease.
-            if not record or record[0] != lease:
-                return SavedLease(lease, until_ms / 1000, Margins())
         if len(record) != 4:
             return None
 
@@ -332,8 +322,7 @@ class Files(HostFiles):
             if self.other_sets() != others:
                 return False
             self._replace(path, text, sync=False)
-            # Agents of 0.4.0 and earlier do not take the lock, and may have saved a set meanwhile.
-            return self.other_sets() == others
+        return True
 
     def save_users(self, users: dict[str, str]) -> None:
         """Save the units outside the set that require one of its mounts, each with the kind of its
@@ -357,7 +346,7 @@ class Files(HostFiles):
 
     def save_storage(self, storage: Storage) -> None:
         """Save the guarded units. Also withdraw other sets' guards from the shared units, because
-        the agents of those sets may be stopped, or of an earlier release."""
+        the agents of those sets may be stopped."""
         self._save_storage_units(self._name, storage.guarded)
         for other in set(storage.shared.values()):
             kept = [unit for unit in self.storage_units(other) if unit.name not in storage.shared]
@@ -396,28 +385,6 @@ class Files(HostFiles):
                 links = names_in(f"{path}/{entry}")
                 units.update(elected_by(link) for link in links if _is_agent(link))
         return units
-
-    # ---- processes of earlier releases
-
-    def unregistered_agents(self) -> list[str]:
-        """Return the services of the other agents that are running but have not registered, as
-        those of raftd 0.1 never do.
-
-        An agent that started after this version was installed is omitted, because it is about to
-        register. At boot, that applies to all agents."""
-        agents = [unit for unit in self.started() if _is_agent(unit)]
-        old_agents = [agent for agent in agents if self._start_ns(agent) < _INSTALLED_NS]
-        known = self.registered() | {self._name}
-        return sorted(agent for agent in old_agents if elected_by(agent) not in known)
-
-    def runs_earlier_release(self, units: Collection[str] = ()) -> bool:
-        """Return whether one of the units has been running since before this version was
-        installed."""
-        for unit in units:
-            started_ns = self._start_ns(unit)  # 0 if the unit is not running
-            if 0 < started_ns < _INSTALLED_NS:
-                return True
-        return False
 
     # ---- writing to /etc
 

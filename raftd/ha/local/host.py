@@ -219,7 +219,7 @@ class Host:
             return
         try:
             self._groups.kill(group)
-        except OSError:  # Linux before 5.14 cannot kill a whole control group.
+        except OSError:  # The group is gone, or a container forbids this.
             _signal(self.processes(group), signal.SIGKILL)
 
     def _kill_through_systemd(self, unit: str) -> None:

@@ -137,12 +137,6 @@ class HostFiles(FenceFiles):
             return os.readlink(f"{self._top}/run/systemd/units/{_INVOCATION}{unit}")
         return ""
 
-    def _start_ns(self, unit: str) -> int:
-        """Return the wall-clock time of a unit's start, or 0 if it is not in `started`."""
-        with suppress(OSError):
-            return os.lstat(f"{self._top}/run/systemd/units/{_INVOCATION}{unit}").st_mtime_ns
-        return 0
-
     # ---- unit files
 
     def hints(self) -> dict[str, set[str]]:

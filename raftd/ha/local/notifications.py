@@ -14,7 +14,7 @@ from raftd.ha.local.command import Command, execute_redacted
 from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
 from raftd.ha.local.settings import Settings
-from raftd.workloads.services import fields
+from raftd.workloads import stored_json
 
 START = "start"
 STOP = "stop"
@@ -46,8 +46,7 @@ class Notifications:
         # Unless a state was saved, the open start guard shows that this host runs the set.
         self._state = _State(last=START if files.permits() else STOP)
         if settings.notify:
-            saved_fields = fields(self._state._asdict(), files.state("notify"))
-            self._update(self._state._replace(**saved_fields))
+            self._update(stored_json.decode(self._state, files.state("notify")))
         else:
             files.save_state("notify", "")
 

@@ -51,3 +51,11 @@ class Preflight(Check):
 
     def _fork(self, work: Callable[[], object]) -> Command:
         return self._host.fork(work, ContainedCommand)
+
+
+def load_preflight(command: str, host: Host, files: Files) -> Preflight | None:
+    """Return the runner of the preflight command. Without a command, discard any saved result."""
+    if not command:
+        files.save_state(Preflight.STATE_KIND, "")
+        return None
+    return Preflight(command, host, files)

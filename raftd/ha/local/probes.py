@@ -86,7 +86,7 @@ def _status(response: BinaryIO) -> int:
 def _encryption(host: str, *, verify: bool) -> Callable[[socket.socket], socket.socket]:
     """Return a function that starts TLS on a connection to `host`. With `verify`, it raises OSError
     unless the server's certificate is trusted and valid for `host`."""
-    import ssl  # noqa: PLC0415 - it needs memory
+    import ssl  # noqa: PLC0415 - it locks 6 MB, which only an agent with an HTTPS check needs
 
     def encrypt(connection: socket.socket) -> socket.socket:
         # Loading the file with all CAs would cost each probe far more CPU time than a lookup in the

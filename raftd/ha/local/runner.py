@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from raftd.ha.base.wait import Wait
-from raftd.ha.local.admission import Sets, Verdict, unsaved_sets, validate_set
+from raftd.ha.local.admission import Sets, Verdict, validate_set
 from raftd.ha.local.dependencies import failed_dependency
 from raftd.ha.local.external_workloads import ExternalWorkloads
 from raftd.ha.local.files import Files
@@ -142,7 +142,7 @@ class Runner(SetState):
         graph = self.graph(wait, saved.hints)
         graph.load([self._name, *(member.name for member in self.members)])
         while True:
-            others = {**saved.others, **unsaved_sets(graph, self._files)}
+            others = saved.others
             verdict = validate_set(graph, self._name, others, fences=self.fences)
             current = verdict.members
             if not current and not is_first:

@@ -72,7 +72,7 @@ class Groups:
         return [pid for pid in pids if pid != 0]  # A process outside this PID namespace shows as 0.
 
     def kill(self, group: str) -> None:
-        """Kill all processes in a control group. Raises OSError before Linux 5.14."""
+        """Kill all processes in a control group. Raises OSError."""
         with open(f"{self._path(group)}/cgroup.kill", "w") as file:
             file.write("1")
 

@@ -24,7 +24,6 @@ from raftd.ha.systemd.storage_graph import (
 )
 from raftd.ha.systemd.unit import Unit
 from raftd.ha.systemd.unit_set import Graph, SetUnit, needed_mounts
-from raftd.workloads import dangers
 
 HELPER = "storage helper"
 """The role of the units in `Storage.guarded`."""
@@ -52,7 +51,7 @@ class Storage(NamedTuple):
     def warnings(self) -> list[str]:
         """A warning for each helper that has no guard because it is shared."""
         return [
-            f"its storage helper {name} {dangers.UNGUARDED_HELPER}, because {user} also needs it:"
+            f"its storage helper {name} can run without the lock, because {user} also needs it:"
             " give each of them its own helper, or put both in one set"
             for name, user in self.shared.items()
             if not is_device(name) and name not in _FOR_ALL_MOUNTS

@@ -378,8 +378,8 @@ def lock_names(name: str) -> set[str]:
     """Return the locks for one unit.
 
     An address also has the lock of its bare IP, so that the prefix length and the interface in its
-    name make no difference. Only a link-local address belongs to its interface. Agents of raftd 0.3
-    and earlier do not know that lock, and are excluded by the lock of the short name."""
+    name make no difference. Only a link-local address belongs to its interface. A hold that 0.3.0
+    has stored lacks that lock, and excludes other sets by the lock of the short name."""
     address = address_of(name)
     if not address:
         return {name}

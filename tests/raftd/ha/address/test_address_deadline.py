@@ -11,7 +11,6 @@ import pytest
 from raftd.ha.address import deadline
 from raftd.ha.address.maintainer import AddressMaintainer
 from raftd.ha.base.margins import Margins
-from raftd.ha.base.plain_files import overwrite
 from raftd.ha.local.files import Files, SavedLease
 from raftd.ha.local.settings import Settings
 from raftd.ha.systemd.unit_set import SetUnit
@@ -82,13 +81,11 @@ def test_the_end_of_maintenance_mode_is_synced_again_only_after_a_failed_sync(fi
     assert fsync.call_count == 2
 
 
-def test_an_agent_of_an_earlier_release_sets_no_deadline_even_after_a_downgrade(files, tmp_path):
-    path = f"{tmp_path}/run/raftd-elect/{UNIT}.lease"
-    overwrite(path, b"%20d %20d %6d %6d" % (7, 100_000, 2400, 0))
-    assert deadline_in(tmp_path) == math.inf
-    successor = real_files(tmp_path)
-    successor.save_lease(successor.load_lease(), permits=True)
-    assert deadline_in(tmp_path) == pytest.approx(99.92)
+def test_an_unreadable_lease_does_not_suspend_the_deadline(files, tmp_path, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr("os.open", Mock(side_effect=PermissionError))
+        with pytest.raises(PermissionError):
+            deadline_in(tmp_path)
 
 
 def test_only_the_set_that_has_an_address_gives_it_a_deadline(files, tmp_path):

@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-from raftd.ha.local import runner
-from raftd.ha.systemd.unit_set import is_ip_lock, other_locks
+from functools import partial
+
 from tests.raftd.ha.agent.elections import make_world
+from tests.raftd.ha.agent.elections_host import ADDRESS
 
 __all__ = ["make_world"]
 
 NARROW, WIDE = (f"raftd-address@192.0.2.10-{length}.service" for length in (25, 16))
-
-
-def as_in_an_earlier_release(members):
-    return tuple(each for each in other_locks(members) if not is_ip_lock(each))
 
 
 def test_an_address_with_two_prefix_lengths_is_on_one_host_and_the_other_waits(make_world):
@@ -30,35 +27,17 @@ def test_an_address_with_two_prefix_lengths_is_on_one_host_and_the_other_waits(m
     assert world.running() == ["node2"]
 
 
-def test_a_set_that_waits_for_an_address_does_not_displace_it_in_an_upgrade(
-    make_world, monkeypatch
-):
+def test_a_set_queues_for_an_ip_only_when_it_has_the_locks_of_its_units(make_world):
+    """Agents of 0.7.0 take the locks in this order, so another order could deadlock with them."""
     world = make_world("node1", "node2")
-    old, new = world.machines.values()
-    old.needs_address = new.needs_address = True
-    new.elected = "other.service"
-    with monkeypatch.context() as patch:
-        patch.setattr(runner, "other_locks", as_in_an_earlier_release)
-        old.elect()
-        world.run(2)
-    new.elect()
-    world.run(2)
-    old.kill_elect()
-    world.run(4)
-    assert (world.running(), old.starts, new.starts) == (["node1"], 1, 0)
-
-
-def test_an_upgrade_leaves_one_of_two_hosts_that_have_the_same_address(make_world, monkeypatch):
-    world = make_world("node1", "node2")
-    world.most = 2
-    with monkeypatch.context() as patch:
-        patch.setattr(runner, "other_locks", as_in_an_earlier_release)
-        for machine, name in zip(world.machines.values(), (NARROW, WIDE), strict=True):
-            machine.elected = name
-            machine.elect()
-        world.run(2)
-    assert len(world.running()) == 2
+    world["node2"].elected = "other.service"
     for machine in world.machines.values():
-        machine.kill_elect()
+        machine.needs_address = True
+        machine.elect()
         world.run(2)
-    assert (world.running(), world["node1"].starts) == (["node1"], 1)
+
+    def queued_for(lock):
+        return [claim.node for claim in world.do(partial(world.nodes.claims, lock))]
+
+    assert queued_for(ADDRESS) == ["node1", "node2"]
+    assert queued_for("raftd-address@192.0.2.10") == ["node1"]

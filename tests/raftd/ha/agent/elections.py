@@ -25,12 +25,10 @@ from raftd.ha.address.deadline import LEAD_TICKS
 from raftd.ha.agent import eligibility
 from raftd.ha.agent.agent import Agent
 from raftd.ha.agent.election import Election
-from raftd.ha.agent.main import load_preflight
 from raftd.ha.agent.queue import Queue
 from raftd.ha.agent.states import State
 from raftd.ha.local import crashes
 from raftd.ha.local.settings import Settings
-from raftd.state_machine.features import SUPPORTED
 from raftd.workloads.keys import DRAINED
 from tests.raftd.ha.agent.elections_host import ADDRESS, UNIT, FakeFiles, FakeHost
 from tests.raftd.ha.agent.elections_nodes import NODES, Nodes, Sockets
@@ -113,8 +111,8 @@ def make_world(tmp_path, monkeypatch):
     worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
     os.sched_setaffinity(0, [cores[worker % len(cores)]])
 
-    def make_world(*names, election_s=2.5, unit=UNIT, level=SUPPORTED):
-        worlds.append(world := World(tmp_path, names, election_s, unit, level))
+    def make_world(*names, election_s=2.5, unit=UNIT):
+        worlds.append(world := World(tmp_path, names, election_s, unit))
         clock = SimpleNamespace(monotonic=lambda: world.now)
         for module in (deadline, leases, locks):
             monkeypatch.setattr(module, "time", clock)
@@ -128,10 +126,9 @@ def make_world(tmp_path, monkeypatch):
 
 
 class World:
-    """The machines, their nodes, and the clock. `election_s` is the longest election timeout,
-    and `level` is the feature level that a node supports until it is restarted."""
+    """The machines, their nodes, and the clock. `election_s` is the longest election timeout."""
 
-    def __init__(self, directory, names, election_s, unit, level) -> None:
+    def __init__(self, directory, names, election_s, unit) -> None:
         self.unit = unit
         self.least = 0
         self.most = 1
@@ -139,7 +136,7 @@ class World:
         self.can_write = True
         self.processes: list[Process] = []
         self.machines = {name: Machine(self, name) for name in names}
-        self.nodes = Nodes(directory, election_s, level, lambda: self.now, self._wake_up)
+        self.nodes = Nodes(directory, election_s, lambda: self.now, self._wake_up)
         self._clock = trio.testing.MockClock(autojump_threshold=0)
         self._events: list[tuple[float, int, Callable[[], None]]] = []
         self._numbers = itertools.count()
@@ -355,8 +352,7 @@ class Machine:
         self.host.must_exit = must_exit
         self.watchdog_at = float("inf")
         queue = Queue(self.elected, None, self.name, self.sockets)
-        preflight = load_preflight(self.settings, self.host, self.files)
-        self.agent = Agent(self.settings, queue, self.host, self.files, preflight)
+        self.agent = Agent(self.settings, queue, self.host, self.files)
         return Election(self.agent)
 
     def stop_elect(self) -> None:

@@ -50,9 +50,10 @@ class FakeCommand(Command):
 
     def _show(self, name):
         machine = self._machine
-        common = f"Id={name}\nLoadState=loaded\nControlGroup={name}\n"
+        common = f"Id={name}\nControlGroup={name}\n"
         if name == ADDRESS:
-            return f"{common}ActiveState={'active' if machine.has_address else 'inactive'}"
+            state = "active" if machine.has_address else "inactive"
+            return f"{common}LoadState=loaded\nActiveState={state}"
         wanted = [ADDRESS] * machine.needs_address + [UNIT] * (
             name == TARGET and machine.has_service
         )

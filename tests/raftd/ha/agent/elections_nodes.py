@@ -10,7 +10,6 @@ from contextlib import asynccontextmanager
 from functools import cache, partial
 
 import trio
-from msgspec.structs import replace
 
 from raftd.api.api import Api
 from raftd.api.base.access import Caller
@@ -22,7 +21,6 @@ from raftd.errors import NoQuorum
 from raftd.node.core import NodeSettings
 from raftd.raft.state import Settings
 from raftd.scheduler.turns import Owner
-from raftd.state_machine.features import SUPPORTED
 from raftd.varlink import idl, message, protocol
 from raftd.varlink.handlers import dispatch
 from raftd.varlink.handlers.call import Call, Later
@@ -55,9 +53,9 @@ def _interface(name):
 class Nodes:
     """node3 leads if it can. Heartbeats are rare, because they take most of the CPU time."""
 
-    def __init__(self, directory, election_s, level, clock, wake_up):
+    def __init__(self, directory, election_s, clock, wake_up):
         raft = Settings((election_s * 0.8, election_s), election_s * 0.35)
-        self._settings = NodeSettings(raft, 2 << 20, 1 << 30, 0, feature_level=level)
+        self._settings = NodeSettings(raft, 2 << 20, 1 << 30, 0)
         self._directory = directory
         self._clock = clock
         self._cut = set()
@@ -98,7 +96,7 @@ class Nodes:
         self._methods = {}
 
     def restart(self, name, away_s, *, is_planned=True):
-        """Begin to restart a node with the current release."""
+        """Begin to restart a node."""
         if name not in self._restarting:
             self._restarting.add(name)
             job = partial(self._restart, name, away_s, is_planned=is_planned)
@@ -112,7 +110,6 @@ class Nodes:
             each.hang_up()
         self.cluster[name].scope.cancel()
         await trio.sleep(away_s)
-        self.cluster.settings = replace(self.cluster.settings, feature_level=SUPPORTED)
         await self.cluster.start(name)
         self._serve(name)
         self.streams[name] = set()

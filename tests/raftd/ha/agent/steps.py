@@ -134,11 +134,3 @@ def starts(world):
 
 def status(world, node):
     return Status.of(world.states()[node])
-
-
-def upgrade(world):
-    """Restart one node after the other, and wait for the new feature level."""
-    for name in NODES:
-        world.nodes.restart(name, 1)
-        world.run(6)
-    world.run(20)

@@ -31,7 +31,7 @@ def queue():
 def test_publishing_a_status_does_not_recreate_a_deleted_key(queue):
     queue.enqueue("node2", Status.RUNS)
     place = queue.enqueue("node1")
-    queue.races.append(lambda: queue.items.pop(place_of(UNIT, place.lease)))
+    queue.races.append(lambda: queue.put(place_of(UNIT, place.lease), None))
     queue.publish_status(place, Status.UNFIT)
     assert queue.nodes() == ["node2"]
 

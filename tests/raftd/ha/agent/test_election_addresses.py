@@ -14,11 +14,8 @@ from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_host import TARGET
 from tests.raftd.ha.agent.elections_nodes import NODES
 from tests.raftd.ha.agent.steps import (
-    hold,
     move_request,
-    resume,
     three,
-    upgrade,
 )
 
 __all__ = ["make_world", "three"]
@@ -44,7 +41,8 @@ def ttls(world):
 
 
 def finding(world):
-    return agents.decode(world.get(report_of(TARGET, world.queue()[0].lease))).settings
+    report = agents.decode(world.get(report_of(TARGET, world.queue()[0].lease)))
+    return " ".join(fact.text for fact in report.facts)
 
 
 @pytest.mark.parametrize(("margins", "limit_s"), [(Margins(), 2.9), (Margins(1.5), 2)])
@@ -136,39 +134,6 @@ def test_a_reload_waits_until_the_lease_can_be_extended(world):
     holder.heal()
     world.run(10)
     assert holder.agent is not first
-
-
-@pytest.mark.parametrize("election_s", [2.5, 0.4])
-def test_the_default_waits_for_the_feature_level_and_then_for_a_move(three, election_s):
-    world = three(unit=TARGET, level=3, election_s=election_s)
-    world.least = 1
-    before = world.queue()
-    world["node2"].reload_elect()
-    world.run(12)
-    assert (world.queue(), ttls(world)) == (before, dict.fromkeys(NODES, 15))
-    upgrade(world)
-    world["node1"].reload_elect()
-    world.run(2)
-    assert (ttls(world), finding(world)) == (SHORT | {"node1": 15}, "")
-    world.least = 0
-    move_request(world, "node2")
-    world.run(3)
-    assert (ttls(world), world.running()) == (SHORT, ["node2"])
-
-
-@pytest.mark.parametrize(("is_old", "ttl_s"), [(True, 15), (False, ADDRESS_TTL_S)])
-def test_a_held_address_of_an_earlier_release_gets_no_short_lease(world, is_old, ttl_s):
-    holder = world["node1"]
-    holder.files.runs_earlier_release = lambda _: is_old
-    hold(world, "node1")
-    world.run(3)
-    holder.stop_elect()
-    world.run(1)
-    holder.elect()
-    world.run(3)
-    resume(world)
-    world.run(5)
-    assert (ttls(world)["node1"], holder.starts) == (ttl_s, 1)
 
 
 def test_a_set_that_gains_a_service_is_reported_and_stops_early_enough(world):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftd.workloads import agents
+from raftd.workloads.fact_codes import Code
 from raftd.workloads.keys import report_of
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.steps import three
@@ -21,7 +22,8 @@ def test_all_agents_report_it_and_restart_normally(three):
             machine.files.reloads += 1
         world.run(3)
         places = world.queue()
-        return [agents.decode(world.get(report_of(UNIT, each.lease))).settings for each in places]
+        reports = [agents.decode(world.get(report_of(UNIT, each.lease))) for each in places]
+        return ["".join(report.texts(Code.UNIT_ENABLED)) for report in reports]
 
     world = three()
     reported = set_file_state("enabled")

@@ -7,6 +7,7 @@ import random
 import pytest
 
 from raftd.workloads import agents
+from raftd.workloads.fact_codes import Code
 from raftd.workloads.keys import report_of
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_containers import containers
@@ -116,7 +117,7 @@ def test_without_a_slice_the_client_is_killed_and_the_stop_command_is_not(make_w
     holder.elect()
     world.run(3)
     report = agents.decode(world.get(report_of(UNIT, world.queue()[0].lease)))
-    assert "`docker run` and its set has no separate slice" in report.unprotected[0]
+    assert "`docker run` and its set has no separate slice" in report.texts(Code.UNPROTECTED)[0]
 
     holder.cut()
     until = holder.until

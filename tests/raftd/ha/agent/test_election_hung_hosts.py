@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+from raftd.workloads.fact_codes import Code
 from raftd.workloads.services import SAVED, TAKEN, Hold
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import make_world
@@ -26,7 +27,7 @@ def test_hung_file_systems_are_reported_and_postpone_a_reload_but_no_move(three)
     holder.reload_elect()
     world.run(16)
     assert (world.running(), holder.starts, holder.agent) == (["node1"], 1, agent)
-    assert "does not respond" in report(world, "node2").settings
+    assert "does not respond" in report(world, "node2").texts(Code.FILE_SYSTEM_HANGS)[0]
     assert report(world, "node2").obstacles == ()
     assert len(holder.host.programs.worker._backlog) == 1
     move_request(world, "node2")
@@ -35,7 +36,7 @@ def test_hung_file_systems_are_reported_and_postpone_a_reload_but_no_move(three)
     holder.hung.clear()
     world.run(3)
     assert holder.agent is not agent
-    assert report(world, "node1").settings == ""
+    assert report(world, "node1").facts == ()
 
 
 def test_a_set_that_changes_while_the_disk_hangs_is_saved_afterwards(make_world):

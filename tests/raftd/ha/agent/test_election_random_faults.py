@@ -23,10 +23,8 @@ from tests.raftd.ha.agent.steps import (
     FENCED,
     SLOW,
     USUAL,
-    move_request,
     seeds,
     three,
-    upgrade,
 )
 
 __all__ = ["make_world", "three"]
@@ -46,10 +44,9 @@ def test_two_hosts_never_run_the_unit_whatever_happens(three, seed):
 
 @pytest.mark.parametrize("seed", seeds(4))
 def test_two_hosts_never_have_an_address_with_the_short_default(three, seed):
-    """Odd seeds begin before the upgrade. The set gains and loses a service, and an agent freezes
-    while it has only the address."""
+    """The set gains and loses a service, and an agent freezes while it has only the address."""
     chance = random.Random(seed)
-    world = three(unit=TARGET, level=4 - seed % 2)
+    world = three(unit=TARGET)
 
     def change_set():
         if machine.process.frozen_until < world.now and not machine.is_started:
@@ -78,16 +75,10 @@ def test_two_hosts_never_have_an_address_with_the_short_default(three, seed):
 
 @pytest.mark.parametrize("seed", seeds(4))
 def test_planned_work_and_hanging_disks_never_interrupt_an_address(three, seed):
-    """Odd seeds begin before the upgrade. Up to two nodes restart at a time."""
+    """Up to two nodes restart at a time."""
     chance = random.Random(seed)
-    world = three(unit=TARGET, level=4 - seed % 2)
+    world = three(unit=TARGET)
     world.least = 1
-    if seed % 2:
-        upgrade(world)
-        world.least = 0
-        move_request(world, "node2")
-        world.run(3)
-        world.least = 1
     starts = [machine.starts for machine in world.machines.values()]
 
     def restart():

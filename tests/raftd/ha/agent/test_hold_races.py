@@ -102,7 +102,7 @@ def test_a_request_that_has_just_been_withdrawn_is_not_taken(holder):
     holder.queue.races.append(partial(holder.queue.revoke, holder.hold.lease))
     holder.advance()
     assert (holder.hold, holder.tenure.hold) == (Hold(), None)
-    assert holder.queue.leases.keys() == {holder.place.lease, holder.standby.lease}
+    assert holder.queue.store.leases().keys() == {holder.place.lease, holder.standby.lease}
 
 
 def test_a_hold_is_kept_if_a_write_that_has_timed_out_arrives_during_the_retry(holder):
@@ -149,7 +149,7 @@ def test_a_hold_is_not_saved_while_another_host_is_first_in_the_queue(holder):
 def test_a_saved_hold_is_not_revoked_if_another_set_has_the_lock_of_a_new_unit(holder):
     lease = holder.take()
     holder.advance()
-    other_set = holder.queue.grant(15, "node2")
+    other_set = holder.queue.store.grant("node2")
     holder.queue.put(place_of("new.service", other_set), Status.RUNS, other_set)
     holder.other_locks = ("new.service",)
     holder.advance()

@@ -104,7 +104,8 @@ def test_only_an_unused_record_without_data_is_deleted(queue, setup, has_candida
         queue.enqueue("node2")
     queue.put("raftd/other", "")
     recorded.drop()
-    assert (CLAIM in queue.items, NEEDS in queue.items) == (is_kept, is_kept)
+    stored = queue.store.values()
+    assert (CLAIM in stored, NEEDS in stored) == (is_kept, is_kept)
 
 
 def test_a_record_that_has_just_changed_is_not_deleted(queue):

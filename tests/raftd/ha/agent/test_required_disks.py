@@ -8,8 +8,8 @@ import pytest
 
 from raftd.errors import CallFailed, NoQuorum
 from raftd.ha.agent.queue import Queue
-from raftd.workloads import agents, keys
 from raftd.workloads import disks as records
+from raftd.workloads import keys
 from raftd.workloads.status import Status
 from tests.raftd.ha.agent.elections import UNIT, Machine, make_world
 from tests.raftd.ha.agent.elections_faults import assert_recovers, usual_faults
@@ -155,16 +155,6 @@ def test_nothing_starts_until_the_entry_is_read_and_written(make_world, monkeypa
 def about_setup(world):
     found = world.do(world.nodes.findings)
     return "".join(f.cause for f in found if (f.code, f.subject) == ("replica-setup", UNIT))
-
-
-def test_an_older_agent_is_reported(three):
-    world = three()
-    world.put(KEY, records.encode(RECORD))
-    assert not about_setup(world)
-    lease, report = world.queue()[1].lease, agents.Report(agents.WAITING, (UNIT,))
-    world.put(keys.report_of(UNIT, lease), agents.encode(report), lease)
-    world.run(2)
-    assert "the agent on node2 is from raftd 0.4.0" in about_setup(world)
 
 
 @pytest.mark.parametrize("seed", seeds(3, quick=1))

@@ -70,14 +70,6 @@ def test_fifty_agents_make_the_queries_of_one(tmp_path):
     assert (len(concerned()), len(asked)) == (50, 10), "an unchanged store takes one call"
 
 
-def test_only_agents_from_before_the_installation_can_be_of_the_first_release(tmp_path):
-    (units := tmp_path / "run/systemd/units").mkdir(parents=True)
-    for name, started in (("old", 1), ("new", 2**32)):
-        (link := units / f"invocation:raftd-elect@{name}.service").symlink_to("id")
-        os.utime(link, (started, started), follow_symlinks=False)
-    assert Files("app.service", str(tmp_path)).unregistered_agents() == ["raftd-elect@old.service"]
-
-
 @pytest.mark.parametrize(
     ("response", "expected"),
     [

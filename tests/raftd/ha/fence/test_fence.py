@@ -226,16 +226,3 @@ def test_neither_a_freeze_nor_slow_locking_of_memory_ends_the_feeds(top, fifo):
             assert feeder.wait() == 0
         finally:
             feeder.kill()
-
-
-@pytest.mark.parametrize("kind", [fcntl.F_RDLCK, fcntl.F_WRLCK], ids=["user", "daemon"])
-def test_only_a_daemon_can_lock_the_public_file_of_an_earlier_release(top, kind):
-    with (path := top / "run/raftd-elect/keeper").open("w+") as file:
-        path.chmod(0o644)
-        fcntl.fcntl(file, fcntl.F_OFD_SETLK, struct.pack("hhqqi4x", kind, 0, 0, 0, 0))
-        if kind == fcntl.F_WRLCK:
-            with pytest.raises(PermissionError):
-                WatchdogFiles(str(top))
-        else:
-            WatchdogFiles(str(top))
-            assert path.stat().st_mode & 0o777 == 0o600

@@ -39,7 +39,7 @@ def find_set(monkeypatch, systemd, *, fences=False):
     for module in (runner, start_blockers):
         monkeypatch.setattr(module, "Systemctl", lambda _: systemd)
     files = FakeFiles(SimpleNamespace(elected=APP, agent=None, process=None))
-    files.hints, files.unregistered_agents = dict, list
+    files.hints = dict
     files.is_missing = lambda program, _: program != f"/bin/{APP}"
     host = SimpleNamespace(now=float, processes=nothing, escaped=nothing, forget=nothing)
     host.etc = host.programs = Background(float, FakeWorker())

@@ -68,13 +68,6 @@ def test_a_set_is_not_saved_if_another_set_has_changed_since_its_validation(tmp_
     assert first.sets_with(IP) == [APP]
 
 
-def test_a_set_is_validated_again_if_an_agent_without_the_file_lock_saves_meanwhile(tmp_path, run):
-    """Agents of 0.4.0 and earlier do not lock sets.lock."""
-    files = registered(APP, tmp_path)
-    before_each_write(files, lambda: registered(OTHER, tmp_path))
-    assert not files.save(with_address(APP), {})
-
-
 def test_no_other_agent_can_save_between_the_comparison_and_the_write_of_a_set(tmp_path, run):
     def try_to_lock():
         with (run / "sets.lock").open() as lock, pytest.raises(BlockingIOError):
@@ -86,7 +79,7 @@ def test_no_other_agent_can_save_between_the_comparison_and_the_write_of_a_set(t
     assert files.sets_with(IP) == [APP]
 
 
-def test_the_next_process_loads_the_saved_lease_even_from_an_agent_of_release_0_1(tmp_path):
+def test_the_next_process_loads_the_saved_lease(tmp_path):
     permit = tmp_path / "run/raftd-elect" / APP
     permit.parent.mkdir(parents=True)
     files = Files(APP, str(tmp_path))
@@ -94,8 +87,6 @@ def test_the_next_process_loads_the_saved_lease_even_from_an_agent_of_release_0_
     for memory in (SavedLease(2**62, 99.5, Margins(2.5, 0)), SavedLease(7, None, Margins())):
         files.save_lease(memory, permits=bool(memory.until))
         assert (files.load_lease(), bool(permit.read_text())) == (memory, bool(memory.until))
-    permit.write_text(f"{42:20} {99500:20}")
-    assert (files.load_lease(), files.permits()) == (SavedLease(42, 99.5, Margins()), True)
 
 
 def test_of_two_agents_that_start_together_the_second_sees_the_first_set(tmp_path):
