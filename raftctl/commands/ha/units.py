@@ -12,7 +12,6 @@ from raftctl.commands.ha.units_forget import forget
 from raftctl.commands.ha.units_hold import hold, resume
 from raftctl.commands.ha.units_move import move
 from raftctl.commands.ha.units_reset import reset_failed
-from raftctl.commands.ha.units_show import show
 from raftctl.diagnosis import failback
 from raftctl.diagnosis.contact import Contact
 from raftctl.output import table
@@ -40,6 +39,7 @@ _LAZY = {
     "set": "raftctl.commands.ha.units_add:set_",
     "record": "raftctl.commands.ha.units_record:record",
     "remove": "raftctl.commands.ha.units_remove:remove",
+    "show": "raftctl.commands.ha.units_show:show",
 }
 
 
@@ -86,7 +86,6 @@ def units(ctx: click.Context) -> None:
         printer.lines(["no elected services: no raftd-elect@UNIT agent has requested a lock"])
 
 
-units.add_command(show)
 units.add_command(hold)
 units.add_command(resume)
 units.add_command(units_prefer.prefer)

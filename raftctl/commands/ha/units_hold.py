@@ -57,8 +57,8 @@ def hold(session: CommandSession, unit: str) -> None:
         if reason := Contact(session).why_unconfirmed(asked.node):
             refuse(f"{name} is not held, because {reason}: run `raftctl doctor` for advice")
         message = (
-            f"{name} is not held, because {asked.node} did not confirm the request. If its agent"
-            f" predates an upgrade, run `systemctl reload {service_for(name)}` there"
+            f"{name} is not held, because {asked.node} did not confirm the request: see"
+            f" `journalctl -u {service_for(name)}` there"
         )
         raise Failure(message, ExitCode.REFUSED)
     if found.step == RESUMING:

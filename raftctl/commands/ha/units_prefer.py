@@ -16,7 +16,7 @@ from raftctl.parsing import ttl
 from raftctl.parsing.completion import complete_members, complete_units
 from raftctl.parsing.options import Command, pass_session
 from raftd.client import calls
-from raftd.client.values import Delete, Put, Txn
+from raftd.client.values import Put
 from raftd.ha.base import text
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -78,8 +78,10 @@ def prefer(
     if not removes_preference:
         _check(session, cluster, name, nodes)
     key = f"{PREFERENCES}{name}"
-    change = Delete(key) if none else Put(key, preferences.encode(wanted))
-    session.do(calls.txn(Txn([], [change])))
+    if none:
+        session.do(calls.delete(key, prefix=False))
+    else:
+        session.do(calls.put(key, preferences.encode(wanted), None))
 
     if session.json:
         has_changed = wanted != previous

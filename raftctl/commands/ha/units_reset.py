@@ -66,8 +66,6 @@ def _forget_flaps(session: CommandSession, unit: str, member: str | None) -> set
 def _reset(session: CommandSession, unit: str, host: Candidate) -> bool:
     """Overwrite the host's queue entry, and return whether it was still unchanged.
 
-    The other agents use the entry regardless of their release. The host's own agent treats the new
-    value as an instruction to reset its failures.
-    """
+    The host's agent treats the new value as an instruction to reset its failures."""
     put = Put(place_of(unit, host.lease), Status.WAITS, lease=host.lease)
     return conditional.write_if_value(session, host.state, put)

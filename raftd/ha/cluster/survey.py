@@ -7,9 +7,8 @@ from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from ipaddress import ip_interface
 from shlex import quote
-from typing import Any, TypeVar
+from typing import TypeVar
 
-from raftd.client.protocol import LEASES
 from raftd.client.values import Compare, Delete
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -113,12 +112,6 @@ def reports(
             key = report_of(unit, candidate.lease).removeprefix(AGENTS)
             by_candidate[unit, candidate.node] = agents.decode(stored.get(key, ""))
     return by_candidate
-
-
-def leases(session: Session) -> dict[int, dict[str, Any]]:
-    """Return all leases by their ids, as this host's node knows them. Raises Failure."""
-    parameters = {"stale": True, "timeout_ms": session.timeout_ms}
-    return {each["id"]: each for each in session.call(f"{LEASES}.List", parameters)["leases"]}
 
 
 def queue_of(name: str, found: Mapping[str, list[Candidate]]) -> list[Candidate]:

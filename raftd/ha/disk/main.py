@@ -1,6 +1,7 @@
 """`main`: the program /usr/lib/raftd/disk, which DRBD and systemd run as `disk ACTION NAME`.
 
-Writes stall while a handler runs, so each action imports only what it needs.
+Writes stall while a handler runs, so each action imports only what it needs. Importing the modules
+of all actions would double a handler's startup time.
 """
 
 # ruff: noqa: PLC0415

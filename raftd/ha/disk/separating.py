@@ -54,7 +54,7 @@ def _check_unused(store: Store, unit: str) -> list[str]:
         key = keys.report_of(unit, agent.lease).removeprefix(keys.AGENTS)
         report = agents.decode(reports.get(key, ""))
         if not report.units:
-            refuse(f"the agent on {agent.node} has not reported its set: stop or upgrade it")
+            refuse(f"the agent on {agent.node} has not reported its set: try again, or stop it")
         if name in report.disks or unit_of(name) in report.units:
             refuse(
                 f"{unit} still needs {name} on {agent.node}: run `raftctl units remove` for it"

@@ -21,6 +21,7 @@ from raftd.workloads.keys import (
 from raftd.workloads.status import Status
 from tests.raftd.ha.provision.conftest import own
 from tests.raftd.ha.unit_graph import APP, IP, graph
+from tests.support import canned
 from tests.support.key_store import KeyStore
 
 __all__ = ["own"]
@@ -50,7 +51,7 @@ def store(own, fake_node, monkeypatch):
 
 
 def remove(unit):
-    removing.Removal(Session(), {"node": "node1", "members": []}, unit, graph()).apply()
+    removing.Removal(Session(), canned.decoded(canned.healthy()), unit, graph()).apply()
 
 
 def elect(store):
