@@ -26,7 +26,7 @@ def key(session: CommandSession, /, name: str) -> None:
     Run this command on the client's host, as the client's user, so that the private key never
     leaves that host. It does not require a running node.
     """
-    import hashlib  # noqa: PLC0415 - these would slow the help and the other commands
+    import hashlib  # noqa: PLC0415 - these add 20 ms to the help and to `raftctl clients`
     import ssl  # noqa: PLC0415
 
     from raftd.config import credentials, openssl  # noqa: PLC0415

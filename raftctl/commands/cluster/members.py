@@ -8,11 +8,7 @@ from typing import Any, TypeVar
 import click
 import msgspec
 
-from raftctl.commands.cluster import (
-    members_change,
-    members_keys,
-    members_single,
-)
+from raftctl.commands.cluster import members_change, members_keys, members_single
 from raftctl.output import status_view, table
 from raftctl.output.command_session import CommandSession
 from raftctl.output.table import Cell, Column

@@ -1,4 +1,8 @@
-"""`raftctl status`: shows the health of the cluster and its members."""
+"""`raftctl status`: shows the health of the cluster and its members.
+
+Monitoring systems run this command often, and it must take less than 100 ms. The modules that read
+the store add 15 to 25 ms, so only the cases that need the store import them.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,6 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
 from raftd.ha.cluster import node_calls
-from raftd.ha.reboot import turns
 from raftd.reports import ClusterStatus
 
 _EXAMPLES = """
@@ -71,6 +74,8 @@ def status(session: CommandSession, checks: bool) -> int:
     cluster = session.do(node_calls.status())
     printer = session.printer
     if session.json:
+        from raftd.ha.reboot import turns  # noqa: PLC0415 - it reads the store
+
         printer.json(msgspec.to_builtins(turns.with_warning(session, cluster, now_ms)))
     else:
         printer.lines(status_view.lines(cluster, printer.columns, printer.paint, now_ms))
@@ -82,7 +87,7 @@ def status(session: CommandSession, checks: bool) -> int:
 def _failback_hints(session: CommandSession, cluster: ClusterStatus) -> list[str]:
     if not cluster.writable or not any(each.drained for each in cluster.members):
         return []
-    from raftctl.diagnosis import failback  # noqa: PLC0415 - it would slow down every status check
+    from raftctl.diagnosis import failback  # noqa: PLC0415 - it reads the store
 
     return failback.all_hints(session)
 

@@ -8,14 +8,11 @@ import pytest
 from raftctl.commands.cluster import members_units
 from raftd.workloads.status import Status
 from tests.raftctl.cluster.change_reports import report
-from tests.raftctl.ha.units_cluster import cluster_with_transactions
+from tests.raftctl.ha.units_cluster import cluster
 from tests.support import canned
 from tests.support.fake_daemon import Error
 
-
-@pytest.fixture(autouse=True)
-def cluster(fake_node, monkeypatch):
-    return cluster_with_transactions(fake_node, monkeypatch)
+__all__ = ["cluster"]
 
 
 @pytest.fixture

@@ -2,7 +2,6 @@
 
 import json
 import time
-from binascii import a2b_base64
 
 import pytest
 
@@ -15,13 +14,7 @@ FOREVER = '{"until_ms": 0}'
 
 @pytest.fixture(autouse=True)
 def keys(daemon):
-    def txn(asked):
-        del cluster.keys[a2b_base64(asked["then"][0]["delete"]).decode()]
-        return {"succeeded": True, "revision": 42, "failed": [], "results": []}
-
-    cluster = Cluster(daemon)
-    daemon.answers["Txn"] = txn
-    return cluster.keys
+    return Cluster(daemon).keys
 
 
 @pytest.fixture(autouse=True)
@@ -81,8 +74,8 @@ def test_the_list_has_all_valid_mutes(raftctl, keys):
         keys[f"raftd/mutes/{name}"] = FOREVER
     keys["raftd/mutes/disk-slow"] = "junk"
     assert [line.split() for line in raftctl("mute").text.splitlines()[1:]] == [
-        [LOCAL, "(all)", "never", "db.service"],
         ["disk-low", r"\x1b", "never", "-"],
+        [LOCAL, "(all)", "never", "db.service"],
     ]
 
 
