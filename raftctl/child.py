@@ -2,8 +2,6 @@
 
 The main thread starts the command and waits for it, because the kernel kills the command when the
 thread that started it exits (prctl(2), PR_SET_PDEATHSIG).
-
-`raftctl once` of 0.4.0 and earlier may import `run` after an upgrade: see packaging/compat.
 """
 
 from __future__ import annotations

@@ -87,7 +87,9 @@ class TooLarge(CallFailed):
     code = Code.TOO_LARGE
 
     def __init__(self, size: int, limit: int) -> None:
-        super().__init__(f"the command has {size} bytes; the limit is {limit} (entry_bytes)")
+        super().__init__(
+            f"too large: {size} bytes exceeds the limit of {limit} (limits.entry_bytes)"
+        )
         self.size = size
         self.limit = limit
 
@@ -147,10 +149,8 @@ class NoSuchEntry(CallFailed):
     code = Code.NO_SUCH_ENTRY
 
     def __init__(self, index: int, first_index: int, last_index: int) -> None:
-        super().__init__(
-            f"log entry {index} does not exist: this node's log has entries {first_index} to"
-            f" {last_index}"
-        )
+        content = f"has {first_index} to {last_index}" if first_index <= last_index else "is empty"
+        super().__init__(f"no entry {index}: this node's log {content}")
         self.index = index
         self.first_index = first_index
         self.last_index = last_index

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from raftd.ha.cluster.encoding import from_wire, wire
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Item
+from raftd.client.calls import as_bytes, wire
+from raftd.client.values import Item
 
 
 def fields(name: str, data: bytes, *, base64: bool) -> dict[str, str]:
@@ -21,8 +19,13 @@ def fields(name: str, data: bytes, *, base64: bool) -> dict[str, str]:
 
 
 def item_json(item: Item, *, base64: bool, keys_only: bool = False) -> dict[str, Any]:
-    key = fields("key", from_wire(item["key"]), base64=base64)
-    rest = {} if keys_only else fields("value", from_wire(item["value"]), base64=base64)
-    numbers = {name: item.get(name) for name in ("created", "modified", "version", "lease")}
-    numbers["revision"] = item["modified"]  # the field's original name, which scripts use
+    key = fields("key", as_bytes(item.key), base64=base64)
+    rest = {} if keys_only else fields("value", item.value, base64=base64)
+    numbers = {
+        "created": item.created,
+        "modified": item.modified,
+        "version": item.version,
+        "lease": item.lease,
+        "revision": item.modified,  # the field's original name, which scripts use
+    }
     return {**key, **rest, **{name: number for name, number in numbers.items() if number}}

@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING
 
 from raftctl.output import json_fields, table
 from raftctl.output.command_session import CommandSession
 from raftctl.output.table import Cell, Column
+from raftd.client.calls import as_bytes, wire
+from raftd.client.values import Item, Text
 from raftd.ha.base.text import columns, cut, readable
-from raftd.ha.cluster import encoding
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Item
 
 _HEADS = (Column("REVISION", right=True), Column("KEY"), Column("VALUE"))
 _WITH_LEASES = (*_HEADS[:2], Column("LEASE", right=True), _HEADS[2])
@@ -37,7 +34,7 @@ def show(
             for item in page:
                 printer.json(json_fields.item_json(item, base64=base64, keys_only=keys_only))
         elif keys_only:
-            printer.lines(_shown(item["key"], base64) for item in page)
+            printer.lines(_shown(item.key, base64) for item in page)
         else:
             before, heads = heads, _heads(page)
             lines = _table(session, page, heads, base64)
@@ -45,7 +42,7 @@ def show(
 
 
 def _heads(page: Sequence[Item]) -> Sequence[Column]:
-    return _WITH_LEASES if any(item.get("lease") for item in page) else _HEADS
+    return _WITH_LEASES if any(item.lease for item in page) else _HEADS
 
 
 def _table(
@@ -55,8 +52,8 @@ def _table(
     printer = session.printer
     rows = []
     for item in page:
-        lease = [str(item.get("lease") or "-")] if heads is _WITH_LEASES else []
-        rows.append([str(item["modified"]), _shown(item["key"], base64), *lease])
+        lease = [str(item.lease or "-")] if heads is _WITH_LEASES else []
+        rows.append([str(item.modified), _shown(item.key, base64), *lease])
     used = sum(
         max(len(head.title), *(columns(row[number]) for row in rows)) + 2
         for number, head in enumerate(heads[:-1])
@@ -64,22 +61,20 @@ def _table(
     room = max(20, printer.columns - used) if printer.terminal else None
     for row, item in zip(rows, page, strict=True):
         if room is None:
-            row.append(_shown(item["value"], base64))
+            row.append(_shown(item.value, base64))
         else:
-            value = _start_of(item["value"], room, base64)
+            value = _start_of(item.value, room, base64)
             row.append(cut(value, room, printer.symbols.ellipsis))
     cells = [[Cell(text) for text in row] for row in rows]
     return table.render(heads, cells, max(printer.columns, used + 20), printer.paint)
 
 
-def _shown(data: str, base64: bool) -> str:
-    return (encoding.wire if base64 else readable)(encoding.from_wire(data))
+def _shown(data: Text, base64: bool) -> str:
+    return wire(data) if base64 else readable(as_bytes(data))
 
 
-def _start_of(data: str, room: int, base64: bool) -> str:
+def _start_of(value: bytes, room: int, base64: bool) -> str:
     """Return a value like `_shown`, or only its start if that is already wider than `room`."""
-    show = encoding.wire if base64 else readable
-    value = encoding.from_wire(data)
     characters = room + 1
-    start = show(value[: characters * _MAX_CHARACTER_BYTES])[:characters]
-    return start if columns(start) > room else show(value)
+    start = _shown(value[: characters * _MAX_CHARACTER_BYTES], base64)[:characters]
+    return start if columns(start) > room else _shown(value, base64)

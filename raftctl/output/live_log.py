@@ -9,13 +9,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from raftctl.output.log_view import EntryLines
 from raftctl.output.printer import Printer
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Entry
+from raftd.reports import LogEntry
 
 _FINAL = {"applied", "truncated"}
 Key = tuple[int, int]
@@ -31,7 +28,7 @@ class LiveLog:
         self._visible: deque[tuple[Key | None, str]] = deque(maxlen=self._rows())
         self._newest: Key = (0, 0)
 
-    def show(self, entries: Sequence[Entry]) -> None:
+    def show(self, entries: Sequence[LogEntry]) -> None:
         if self._size != self._printer.size():
             self._size = self._printer.size()
             self._visible = deque(maxlen=self._rows())
@@ -42,15 +39,15 @@ class LiveLog:
         """Return the number of lines above the cursor that can be updated."""
         return max(0, self._size[1] - 1)
 
-    def _drawn(self, entry: Entry) -> str:
-        key = (entry["term"], entry["index"])
+    def _drawn(self, entry: LogEntry) -> str:
+        key = (entry.term, entry.index)
         line = self._lines.line(entry)
         for position, (other, shown) in enumerate(self._visible):
             if other == key:
                 self._visible[position] = (key, line)
                 return "" if shown == line else _redrawn(line, len(self._visible) - position)
         # Terms and indexes grow together along a log, so a larger key is a new entry.
-        if key <= self._newest and entry["state"] not in _FINAL:
+        if key <= self._newest and entry.state not in _FINAL:
             return ""
         self._newest = max(self._newest, key)
         dates = self._lines.date(entry)

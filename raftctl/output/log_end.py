@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import click
 
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import LogInfo
+from raftd.reports import LogInfo
 
 
 def warn_if_beyond(info: LogInfo, first: int) -> None:
     """Print a warning if the entry `first` is neither in the log nor the next one."""
-    last = info["last_index"]
+    last = info.last_index
     if first > last + 1:
         click.echo(
             f"raftctl: waiting for entry {first}, but this node's log ends at {last}; if the"

@@ -7,16 +7,13 @@ This leaves room for the entry's description. Otherwise each line contains all f
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING
 
 from raftctl.output import table
 from raftctl.output.printer import Printer
 from raftctl.output.table import Cell, Column, Paint
 from raftd.ha.base import formats
 from raftd.ha.base.text import clean, columns, cut
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Entry, LogInfo, Segment
+from raftd.reports import LogEntry, LogInfo, SegmentInfo
 
 _STATES = ("uncommitted", "committed", "applied", "truncated")
 _STYLES = {"committed": "strong", "applied": "good", "truncated": "struck"}
@@ -35,7 +32,7 @@ class EntryLines:
         self._widths = [5, 4, 8, 7, 7, 10]
         self._date = ""
 
-    def prepare(self, entries: Sequence[Entry]) -> None:
+    def prepare(self, entries: Sequence[LogEntry]) -> None:
         """Widen the columns to fit these entries."""
         for entry in entries:
             for number, text in enumerate(self._texts(entry)[:-1]):
@@ -53,22 +50,22 @@ class EntryLines:
             texts[3] = " "
         return [*lines, printer.paint(self._join(texts).rstrip(), "strong")]
 
-    def date(self, entry: Entry) -> list[str]:
+    def date(self, entry: LogEntry) -> list[str]:
         """Return a date line if the date has changed and the entry's own line omits it."""
-        date, has_date, time = formats.moment(entry["time_ms"]).partition("T")
+        date, has_date, time = formats.moment(entry.time_ms).partition("T")
         date += f" ({'UTC' if time.endswith('Z') else time[8:]})"
         if not self._marks or not has_date or date == self._date:
             return []
         self._date = date
         return [self._printer.paint(date, "faint")]
 
-    def line(self, entry: Entry) -> str:
+    def line(self, entry: LogEntry) -> str:
         """Format one entry. On a terminal, the line is truncated before the last column."""
         printer = self._printer
         text = self._join(self._texts(entry))
         if printer.terminal:
             text = cut(text, printer.columns - 1, printer.symbols.ellipsis)
-        state = entry["state"]
+        state = entry.state
         if state == "truncated":
             return printer.paint(text, "struck")
         start = 0 if self._marks else sum(self._widths[:3]) + 3
@@ -82,18 +79,18 @@ class EntryLines:
     def _mark(self, state: str) -> str:
         return str(getattr(self._printer.symbols, state)) if state in _STATES else "-"
 
-    def _texts(self, entry: Entry) -> list[str]:
+    def _texts(self, entry: LogEntry) -> list[str]:
         precise = self._printer.terminal and self._printer.columns >= _PRECISE_FROM
-        kind = clean(entry["kind"])
-        time = formats.moment(entry["time_ms"], precise=precise)
+        kind = clean(entry.kind)
+        time = formats.moment(entry.time_ms, precise=precise)
         return [
-            str(entry["index"]),
-            str(entry["term"]),
+            str(entry.index),
+            str(entry.term),
             time.partition("T")[2][:8] or time if self._marks else time,
-            self._mark(entry["state"]) if self._marks else clean(entry["state"]),
+            self._mark(entry.state) if self._marks else clean(entry.state),
             _KINDS.get(kind, kind),
-            clean(formats.who(entry.get("uid"), entry.get("node"))),
-            clean(entry["what"]),
+            clean(formats.who(entry.uid, entry.node)),
+            clean(entry.what),
         ]
 
     def _join(self, texts: Sequence[str]) -> str:
@@ -114,19 +111,19 @@ class EntryLines:
         return " ".join(parts).rstrip()
 
 
-def entry_at_length(entry: Entry, payload: bytes, width: int, paint: Paint) -> list[str]:
+def entry_at_length(entry: LogEntry, payload: bytes, width: int, paint: Paint) -> list[str]:
     """Format all fields of an entry except its payload."""
-    uid = entry.get("uid")
-    who = formats.who(uid, entry.get("node"))
+    uid = entry.uid
+    who = formats.who(uid, entry.node)
     fields = [
-        ("Index", Cell(str(entry["index"]))),
-        ("Term", Cell(str(entry["term"]))),
-        ("Time", Cell(formats.moment(entry["time_ms"], precise=True))),
-        ("State", Cell(entry["state"], _STYLES.get(entry["state"], ""))),
-        ("Kind", Cell(entry["kind"])),
+        ("Index", Cell(str(entry.index))),
+        ("Term", Cell(str(entry.term))),
+        ("Time", Cell(formats.moment(entry.time_ms, precise=True))),
+        ("State", Cell(entry.state, _STYLES.get(entry.state, ""))),
+        ("Kind", Cell(entry.kind)),
         ("Who", Cell(who if uid in {None, formats.REMOTE_UID} else f"{who} (uid {uid})")),
-        ("What", Cell(entry["what"])),
-        ("Size", Cell(f"{entry['size']} bytes as a record, {len(payload)} of them payload")),
+        ("What", Cell(entry.what)),
+        ("Size", Cell(f"{entry.size} bytes as a record, {len(payload)} of them payload")),
     ]
     return table.fields(fields, width, paint)
 
@@ -147,22 +144,16 @@ def dump(data: bytes) -> Iterator[str]:
         yield f"{offset:08x}  {left:23}  {right:23}  |{shown}|"
 
 
-def held(info: LogInfo) -> str:
-    """Describe the range of the log for a message: "has 1 to 7" or "is empty"."""
-    first, last = info["first_index"], info["last_index"]
-    return f"has {first} to {last}" if first <= last else "is empty"
-
-
 def information(info: LogInfo, width: int, paint: Paint) -> list[str]:
-    entries = formats.span(info["first_index"], info["last_index"])
-    snapshot = f"up to {info['snapshot_index']} (term {info['snapshot_term']})"
-    used, size = formats.size(info["used_bytes"]), formats.size(info["size_bytes"])
-    files = len(info["segments"])
+    entries = formats.span(info.first_index, info.last_index)
+    snapshot = f"up to {info.snapshot_index} (term {info.snapshot_term})"
+    used, size = formats.size(info.used_bytes), formats.size(info.size_bytes)
+    files = len(info.segments)
     fields = [
-        ("Entries", Cell(f"{entries}, the last of term {info['last_term']}")),
-        ("Committed", Cell(str(info["commit_index"]))),
-        ("Applied", Cell(str(info["applied_index"]))),
-        ("Snapshot", Cell(snapshot if info["snapshot_index"] else "none yet")),
+        ("Entries", Cell(f"{entries}, the last of term {info.last_term}")),
+        ("Committed", Cell(str(info.commit_index))),
+        ("Applied", Cell(str(info.applied_index))),
+        ("Snapshot", Cell(snapshot if info.snapshot_index else "none yet")),
         ("Size", Cell(f"{used} used of {size}, {files} segment{'' if files == 1 else 's'}")),
     ]
     heads = (
@@ -172,18 +163,18 @@ def information(info: LogInfo, width: int, paint: Paint) -> list[str]:
         Column("USED", right=True),
         Column("SIZE", right=True),
     )
-    rows = [_segment(segment) for segment in info["segments"]]
+    rows = [_segment(segment) for segment in info.segments]
     lines = table.fields(fields, width, paint)
     return [*lines, "", *table.render(heads, rows, width, paint)] if rows else lines
 
 
-def _segment(segment: Segment) -> list[Cell]:
+def _segment(segment: SegmentInfo) -> list[Cell]:
     return [
-        Cell(segment["file"]),
-        Cell(_range(segment.get("first_index"), segment.get("last_index"))),
-        Cell(_range(segment.get("first_term"), segment.get("last_term"))),
-        Cell(formats.size(segment["used_bytes"])),
-        Cell(formats.size(segment["size_bytes"])),
+        Cell(segment.file),
+        Cell(_range(segment.first_index, segment.last_index)),
+        Cell(_range(segment.first_term, segment.last_term)),
+        Cell(formats.size(segment.used_bytes)),
+        Cell(formats.size(segment.size_bytes)),
     ]
 
 

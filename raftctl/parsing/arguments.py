@@ -47,7 +47,7 @@ def read(file: str, max_bytes: int, limit: str) -> bytes:
         if file == "-":
             data = sys.stdin.buffer.read(max_bytes + 1) if sys.stdin is not None else b""
         else:
-            with open(file, "rb") as stream:  # noqa: PTH123 - avoids importing pathlib
+            with open(file, "rb") as stream:  # noqa: PTH123 - Path would accept "file/"
                 data = stream.read(max_bytes + 1)
     except OSError as error:
         raise Failure(f"cannot read {file}: {error.strerror}") from None

@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import re
-from binascii import Error, a2b_base64, b2a_base64
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from socket import if_nameindex
 
 import click
+from click.shell_completion import CompletionItem
 
 from raftctl.output.command_session import CommandSession
-from raftd.client.protocol import KV, LEASES, NODE
+from raftd.client import calls
 from raftd.ha.base.failure import Failure
+from raftd.ha.cluster import lease_calls, node_calls
+from raftd.ha.systemd import services
 from raftd.workloads.keys import DISK_USERS, DISKS, JOBS, MUTES, SERVICES
-
-if TYPE_CHECKING:
-    from click.shell_completion import CompletionItem
 
 TIMEOUT_S = 0.5
 MAX_KEYS = 200
@@ -53,8 +52,6 @@ def complete_files(
     _ctx: click.Context, _argument: click.Parameter, start: str
 ) -> list[CompletionItem]:
     """Delegate the completion of file names to the shell."""
-    from click.shell_completion import CompletionItem  # noqa: PLC0415 - only when a shell asks
-
     return [CompletionItem(start, type="file")]
 
 
@@ -104,17 +101,11 @@ def complete_services(
     _ctx: click.Context, _option: click.Parameter, start: str
 ) -> list[CompletionItem]:
     """Complete the names of this host's systemd services."""
-    from click.shell_completion import CompletionItem  # noqa: PLC0415 - only when a shell asks
-
-    from raftd.ha.systemd import services  # noqa: PLC0415 - the same
-
     return [CompletionItem(unit) for unit in services.names(start)]
 
 
 def complete_interfaces(_ctx: click.Context, _option: click.Parameter, start: str) -> list[str]:
     """Complete the names of this host's network interfaces."""
-    from socket import if_nameindex  # noqa: PLC0415 - only when a shell asks
-
     return [name for _, name in if_nameindex() if _can_offer(name, start)]
 
 
@@ -131,8 +122,8 @@ def complete_subjects(
     """Complete the subjects of the current findings that have the code on the command line."""
 
     def subjects(session: CommandSession, _start: str) -> list[str]:
-        status = session.call(f"{NODE}.GetStatus", {"timeout_ms": session.timeout_ms})["status"]
-        return [e["subject"] for e in status["findings"] if e["code"] == ctx.params["code"]]
+        findings = session.do(node_calls.status()).findings
+        return [finding.subject for finding in findings if finding.code == ctx.params["code"]]
 
     return _completed(ctx, start, subjects)
 
@@ -156,10 +147,8 @@ def _completed(
     session.timeout = TIMEOUT_S
     try:
         found = find(session, start)
-    except (Failure, LookupError, TypeError, ValueError, Error):
+    except (Failure, LookupError, TypeError, ValueError):
         return []  # a message would appear in the user's command line
-    from click.shell_completion import CompletionItem  # noqa: PLC0415 - only when a shell asks
-
     return [CompletionItem(word) for word in found if _can_offer(word, start)]
 
 
@@ -174,31 +163,22 @@ def _can_offer(word: str, start: str) -> bool:
 
 
 def _members(session: CommandSession, _start: str) -> list[str]:
-    answer = session.call(f"{NODE}.GetStatus", {"timeout_ms": session.timeout_ms})
-    return [member["name"] for member in answer["status"]["members"]]
+    return [member.name for member in session.do(node_calls.status()).members]
 
 
 def _clients(session: CommandSession, _start: str) -> list[str]:
-    answer = session.call(f"{NODE}.ListClients", {"stale": True, "timeout_ms": session.timeout_ms})
-    return [client["name"] for client in answer["clients"]]
+    return [client.name for client in session.do(node_calls.clients(stale=True))]
 
 
 def _keys(session: CommandSession, start: str) -> list[str]:
-    parameters: dict[str, Any] = {
-        "prefix": b2a_base64(start.encode(), newline=False).decode(),
-        "limit": MAX_KEYS,
-        "stale": True,  # needs no quorum, and outdated keys are harmless here
-        "timeout_ms": session.timeout_ms,
-    }
-    items = session.call(f"{KV}.Range", parameters)["items"]
-    texts = (a2b_base64(item["key"]).decode(errors="replace") for item in items)
-    return list(dict.fromkeys(_to_next_slash(text, len(start)) for text in texts))
+    # A stale read needs no quorum, and outdated keys are harmless here.
+    page = session.do(calls.keys(start, limit=MAX_KEYS, stale=True))
+    return list(dict.fromkeys(_to_next_slash(item.key, len(start)) for item in page.items))
 
 
 def _locks(session: CommandSession, _start: str) -> list[str]:
-    parameters = {"stale": True, "timeout_ms": session.timeout_ms}
-    claims = session.call(f"{LEASES}.Locks", parameters)["claims"]
-    names = (a2b_base64(each["lock"]).decode(errors="replace") for each in claims)
+    claims = session.do(lease_calls.claims(stale=True))
+    names = (claim.lock.decode(errors="replace") for claim in claims)
     # Hide raftd's internal locks; `raftctl units` shows them.
     return [name for name in dict.fromkeys(names) if not name.startswith("raftd/")]
 

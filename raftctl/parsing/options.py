@@ -9,9 +9,10 @@ from __future__ import annotations
 import os
 from collections.abc import Collection, Mapping
 from importlib import import_module
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
+from click.shell_completion import CompletionItem
 
 from raftctl.output.command_session import CommandSession
 from raftd import quantities
@@ -19,9 +20,6 @@ from raftd.client import discovery
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.cluster.session import DEFAULT_TIMEOUT
 from raftd.interrupts import ExitOnInterrupt
-
-if TYPE_CHECKING:
-    from click.shell_completion import CompletionItem
 
 SETTINGS: dict[str, Any] = {"help_option_names": ["-h", "--help"], "max_content_width": 80}
 pass_session = click.make_pass_decorator(CommandSession, ensure=True)
@@ -48,8 +46,6 @@ def _keep(ctx: click.Context, option: click.Parameter, value: Any) -> None:
 def _complete_nodes(
     _ctx: click.Context, _option: click.Parameter, incomplete: str
 ) -> list[CompletionItem]:
-    from click.shell_completion import CompletionItem  # noqa: PLC0415 - only when a shell asks
-
     return [CompletionItem(name) for name in discovery.nodes() if name.startswith(incomplete)]
 
 

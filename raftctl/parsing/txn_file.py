@@ -1,22 +1,23 @@
-"""Reads and validates the parameters of io.raftd.KV.Txn from a user's JSON file.
+"""Reads and validates a transaction from a user's JSON file.
 
-The daemon also validates them, but Varlink's InvalidParameter error cannot explain what is wrong.
+The daemon also validates it, but Varlink's InvalidParameter error cannot explain what is wrong.
 """
 
 from __future__ import annotations
 
 import json
+from difflib import get_close_matches
 from typing import Any
 
 import click
 
 from raftctl.parsing import arguments
 from raftd.client.limits import TOO_DEEP
+from raftd.client.values import Compare, Delete, Get, Operation, Put, Txn
 from raftd.excerpt import excerpt
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import cut
-from raftd.ha.cluster import encoding
 
 _LISTS = ("compare", "then", "otherwise")
 _SIGNS = ("=", "!=", "<", ">")
@@ -38,8 +39,8 @@ class _Error(Exception):
         super().__init__(f"{where.lstrip('.')}: {message}" if where else message)
 
 
-def read(file: str, *, base64: bool) -> dict[str, Any]:
-    """Return the transaction in `file`, with keys and values in base64. Raises Failure.
+def read(file: str, *, base64: bool) -> Txn:
+    """Return the transaction in `file`. Raises Failure.
 
     In the file, keys and values are text unless `base64` is set."""
     data = arguments.value(None, file, base64=False)
@@ -67,19 +68,20 @@ class _Reader:
     def __init__(self, base64: bool) -> None:
         self._base64 = base64
 
-    def txn(self, given: object, where: str) -> dict[str, Any]:
+    def txn(self, given: object, where: str) -> Txn:
         if not isinstance(given, tuple):
             raise _Error(where, 'expected one object with "compare", "then" and "otherwise"')
-        return self._fields(given, where, _LISTS)
+        return Txn(**self._fields(given, where, _LISTS))
 
-    def _compare(self, given: object, where: str) -> dict[str, Any]:
+    def _compare(self, given: object, where: str) -> Compare:
         found = self._fields(given, where, COMPARE)
         if "key" not in found:
             raise _Error(where, '"key" is missing')
         _one_of(_SUBJECTS, found, where)
-        return found
+        operator = found.pop("is", "=")
+        return Compare(operator=operator, **found)
 
-    def _operation(self, given: object, where: str) -> dict[str, Any]:
+    def _operation(self, given: object, where: str) -> Operation:
         found = self._fields(given, where, OPERATION)
         kind = _one_of(tuple(_ALLOWED_FIELDS), found, where)
         for name, value in found.items():
@@ -91,7 +93,16 @@ class _Reader:
             raise _Error(where, '"put" needs "value"')
         if "limit" in found and "prefix" not in found:
             raise _Error(where, '"limit" needs "prefix": true')
-        return found
+        subject = found.pop(kind)
+        match kind:
+            case "put":
+                return Put(subject, **found)
+            case "get":
+                return Get(subject, **found)
+            case "delete":
+                return Delete(subject, **found)
+        assert isinstance(subject, Txn)
+        return subject
 
     def _fields(self, given: object, where: str, known: tuple[str, ...]) -> dict[str, Any]:
         """Validate the fields of an object. Drop null and false, which equal an absent field."""
@@ -130,11 +141,11 @@ class _Reader:
             require(-(2**63) <= value < 2**63, "an integer of at most 64 bits")
         return value
 
-    def _bytes(self, text: str, where: str) -> str:
+    def _bytes(self, text: str, where: str) -> bytes:
         if not self._base64:
-            return encoding.wire(text.encode("utf-8", "surrogatepass"))
+            return text.encode("utf-8", "surrogatepass")
         try:
-            return encoding.wire(arguments.argument(text, where, base64=True))
+            return arguments.argument(text, where, base64=True)
         except (click.UsageError, UnicodeError):
             raise _Error(where, f"{_shown(text)} is not base64, which --base64 requires") from None
 
@@ -150,8 +161,6 @@ def _one_of(names: tuple[str, ...], found: dict[str, Any], where: str) -> str:
 
 
 def _advice(name: str, known: tuple[str, ...]) -> str:
-    from difflib import get_close_matches  # noqa: PLC0415 - rarely needed
-
     meant = "modified" if "revision" in name else _ETCD_NAMES.get(name, name[:60].lower())
     near = get_close_matches(meant, known, n=1)
     return f'did you mean "{near[0]}"?' if near else f"the fields are {_listed(known)}"

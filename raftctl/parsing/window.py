@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import re
 import time
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import click
-
-if TYPE_CHECKING:
-    from click.shell_completion import CompletionItem
+from click.shell_completion import CompletionItem
 
 _NEVER = "never"
 _EXAMPLE = "02:00-05:00"
@@ -45,6 +43,4 @@ def parse(text: str) -> Window:
 
 
 def complete(_ctx: click.Context, _option: click.Parameter, start: str) -> list[CompletionItem]:
-    from click.shell_completion import CompletionItem  # noqa: PLC0415 - only when a shell asks
-
     return [CompletionItem(text) for text in (_EXAMPLE, _NEVER) if text.startswith(start)]

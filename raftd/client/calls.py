@@ -1,19 +1,16 @@
-"""Typed requests to the store, without I/O: each function builds a `Call`.
-
-`Call.answer` and `Call.refused` convert the daemon's reply into a value, or raise CallFailed.
-"""
+"""Typed requests to the store, without I/O: each function builds a `Call`."""
 
 from __future__ import annotations
 
 from binascii import a2b_base64, b2a_base64
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
-from raftd.client.errors import CallError, ProtocolViolation
+from raftd.client.call import Call as Call  # noqa: PLC0414 - the users of this module need it too
+from raftd.client.call import Parameters as Parameters  # noqa: PLC0414
 from raftd.client.nesting import check_depth
 from raftd.client.protocol import KV, LEASES, daemon_timeout_ms
-from raftd.client.refusals import explain
 from raftd.client.values import (
     Change,
     Compare,
@@ -33,46 +30,7 @@ from raftd.client.values import (
     Written,
 )
 
-T = TypeVar("T")
-Parameters = dict[str, Any]
-
 PAGE = 1000
-
-
-@dataclass(frozen=True, slots=True)
-class Call(Generic[T]):
-    """A Varlink request, and the function `read` that parses its reply.
-
-    `changes` is true if the call can modify the store, so it must not be sent twice.
-    `adds_timeout` is false if the method has no `timeout_ms`, or if `parameters` already sets it.
-    """
-
-    method: str
-    parameters: Parameters
-    read: Callable[[Parameters], T]
-    changes: bool = False
-    adds_timeout: bool = True
-
-    def within(self, seconds: float | None) -> Parameters:
-        """Return the parameters with `timeout_ms` added, for a client that waits `seconds`."""
-        if seconds is None or not self.adds_timeout:
-            return self.parameters
-        return self.parameters | {"timeout_ms": daemon_timeout_ms(seconds)}
-
-    def answer(self, parameters: Parameters) -> T:
-        """Parse a reply. Raises ProtocolViolation if it does not match the interface."""
-        try:
-            return self.read(parameters)
-        except (AttributeError, LookupError, RecursionError, TypeError, ValueError) as error:
-            violation = ProtocolViolation(f"malformed reply to {self.method}: {error}")
-            violation.sent = True
-            raise violation from None
-
-    def refused(self, error: CallError) -> T:
-        """Raise the exception for an error reply. NotFound is not a failure, and returns None."""
-        if error.name == f"{KV}.NotFound":
-            return self.answer({"item": None})
-        raise explain(error, self.method) from None
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,8 +109,7 @@ def grant(ttl: float) -> Call[LeaseState]:
 
 
 def keep_alive(lease: int, *, grace: bool = False) -> Call[LeaseState]:
-    """Build a renewal. `grace` requests 10 s more than the TTL; daemons that do not support direct
-    leases reject it."""
+    """Build a renewal. `grace` requests 10 s more than the TTL."""
     return Call(f"{LEASES}.KeepAlive", _specified(lease=lease, grace=grace), _lease_state)
 
 
@@ -201,8 +158,12 @@ def session(
 
 def wire(text: Text) -> str:
     """Encode a key or a value as base64, its form on the socket."""
-    data = text.encode("utf-8", "surrogateescape") if isinstance(text, str) else text
-    return b2a_base64(data, newline=False).decode()
+    return b2a_base64(as_bytes(text), newline=False).decode()
+
+
+def as_bytes(key: Text) -> bytes:
+    """Convert a key to the bytes that the store has. This reverses `text`."""
+    return key.encode("utf-8", "surrogateescape") if isinstance(key, str) else key
 
 
 def text(key: Text) -> str:
@@ -242,6 +203,7 @@ def _comparison(compare: Compare) -> Parameters:
         version=compare.version,
         created=compare.created,
         modified=compare.modified,
+        lease=compare.lease,
         absent=compare.absent,
         held=compare.held,
     )

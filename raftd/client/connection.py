@@ -1,8 +1,7 @@
 """`Connection`: sends calls and receives replies on one connection to the daemon's socket.
 
 Only the underlying `Stream` knows whether waiting blocks the thread (raftd.client.blocking) or lets
-other tasks run (raftd.client.aio_network). raftctl imports this module at startup, so keep its
-imports light.
+other tasks run (raftd.client.aio_network).
 """
 
 from __future__ import annotations

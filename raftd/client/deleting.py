@@ -26,7 +26,7 @@ class Steps:
         self._prefix = prefix
         self._size = size
         self._force = force
-        self._lock = lock_keys.as_bytes(prefix).removesuffix(b"/")
+        self._lock = calls.as_bytes(prefix).removesuffix(b"/")
         self._is_batched = False
         self._calls: deque[calls.Call[Any]] = deque()
         self.deleted = 0
@@ -48,11 +48,11 @@ class Steps:
         if self._is_batched and count >= self._size:
             self._plan()
 
-    def switch_to_batches(self) -> bool:
-        """Continue in batches after the node has refused a call, unless that was already a batch.
-
-        If the cause was not the number of keys, the first batch fails too."""
-        if self._is_batched:
+    def switch_to_batches(self, error: BaseException | None) -> bool:
+        """Continue in batches if `error` says that the deletion has too many keys, and return
+        whether the steps continue."""
+        is_too_large = isinstance(error, CallFailed) and error.code == Code.TOO_MANY_KEYS
+        if self._is_batched or not is_too_large:
             return False
         self._is_batched = True
         self._plan()
@@ -96,8 +96,6 @@ async def _delete_all(pool: Pool, steps: Steps, timeout: float | None) -> Delete
         except CallFailed as error:
             if steps.deleted:
                 raise OutcomeUnknown(steps.stopped_by(error)) from error
-            # Earlier releases send no specific code.
-            may_be_too_large = error.code in {Code.TOO_MANY_KEYS, Code.REFUSED}
-            if not (may_be_too_large and steps.switch_to_batches()):
+            if not steps.switch_to_batches(error):
                 raise
     return Deleted(steps.revision, steps.deleted)

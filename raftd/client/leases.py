@@ -20,7 +20,7 @@ from raftd.client.calls import LockRequest
 from raftd.client.connection import Connection
 from raftd.client.errors import CallError, Disconnected, NoAnswer, SessionLost, TimedOut
 from raftd.client.pool import Pool
-from raftd.client.protocol import INVALID_PARAMETER, Reply
+from raftd.client.protocol import Reply
 from raftd.client.refusals import explain
 from raftd.client.retries import RETRY_DELAY_S
 from raftd.client.values import LeaseState
@@ -265,9 +265,6 @@ class AsyncSession:
     def _handle_error(self, error: CallError) -> None:
         """Handle an error reply: the daemon has closed the session, or cannot resume it yet."""
         self._is_broken = True
-        if error.name == INVALID_PARAMETER and error.parameters.get("parameter") == "node_id":
-            self._node_id = None  # the node was downgraded
-            return
         failure = explain(error, _SESSION.method)
         if isinstance(failure, LeaseLost):
             self._had_outage |= failure.reason == EXPIRED or self._state.until <= boot_time()

@@ -1,6 +1,6 @@
 """Describes the node's limits, for the refusals whose Varlink errors have no room for a reason.
 
-The Python client and raftctl use these texts. A test compares the numbers with the node's own.
+A test compares the numbers with the node's own.
 """
 
 from __future__ import annotations

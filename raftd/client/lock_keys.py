@@ -13,11 +13,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 
 from raftd.client import calls
-from raftd.client.calls import Call, Parameters
+from raftd.client.calls import Call, Parameters, as_bytes
 from raftd.client.nesting import check_depth
 from raftd.client.pool import Pool
 from raftd.client.protocol import KV, LEASES
-from raftd.client.values import Delete, Operation, Text, Txn
+from raftd.client.refusals import LOCK_IN_USE
+from raftd.client.values import Delete, Operation, Txn
 from raftd.errors import Refused
 
 _LOCK_KEY = re.compile(rb"(.+)/([1-9a-f][0-9a-f]{0,15})", re.DOTALL)
@@ -49,12 +50,8 @@ def refusal(lock: bytes) -> Refused:
     return Refused(
         f'refused: the deletion would break the lock "{name}", which is in use. Wait until the lock'
         " is released, delete only the other keys, or force the deletion",
-        code="lock-in-use",
+        code=LOCK_IN_USE,
     )
-
-
-def as_bytes(key: Text) -> bytes:
-    return key.encode("utf-8", "surrogateescape") if isinstance(key, str) else key
 
 
 def _deletions(operations: Iterable[Operation]) -> Iterator[Delete]:

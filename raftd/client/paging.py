@@ -9,7 +9,6 @@ from __future__ import annotations
 from raftd.client import calls
 from raftd.client.calls import Call, KeysPage
 from raftd.client.errors import ProtocolViolation
-from raftd.client.history import HistoryPager as Past  # noqa: F401 - see packaging/compat
 from raftd.client.values import Item, Text
 
 
@@ -45,7 +44,7 @@ class Keys:
     def take(self, page: KeysPage) -> tuple[Item, ...]:
         if page.more and (not page.items or page.items[-1].key == self._after):
             raise ProtocolViolation("the daemon reported more keys but did not return them")
-        self.revision = page.revision or None
+        self.revision = page.revision
         self._more = page.more
         if page.items:
             self._after = page.items[-1].key

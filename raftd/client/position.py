@@ -41,7 +41,7 @@ class Position:
         self._revision = after
         self._keys: Keys | None = None
         self._found: list[Item] = []
-        self._origin = Origin()
+        self._origin: Origin | None = None
         self._continuity = Continuity(key, prefix=prefix)
         self.is_node_new = False
         """The latest resync was caused by a node that was restored or set up again."""
@@ -51,11 +51,9 @@ class Position:
     def connected(self, origin: Origin) -> None:
         """Start a resync, or start it again, if the node is not the one that replied before."""
         self._continuity.start()
-        if not origin.contradicts(self._origin):
-            self._origin = origin.completed_by(self._origin)
-            return
+        is_other_node = self._origin is not None and origin != self._origin
         self._origin = origin
-        if self.newest() is None:  # otherwise the watch has not begun
+        if is_other_node and self.newest() is None:  # otherwise the watch has not begun
             self.is_node_new = True
             self._resync()
 

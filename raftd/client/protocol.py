@@ -11,8 +11,6 @@ A message is one JSON object followed by a NUL byte (https://varlink.org/Method-
 
 A server replies to calls in order, so each reply belongs to the oldest unanswered call. A call with
 "more" can receive replies indefinitely, and therefore needs a dedicated connection.
-
-raftctl imports this module at startup, so keep its imports light.
 """
 
 from __future__ import annotations

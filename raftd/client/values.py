@@ -125,9 +125,9 @@ class LeaseState:
 class Compare:
     """A condition of a transaction, such as Compare("app/size", value="3").
 
-    Pass exactly one keyword argument. `value`, `version`, `created` and `modified` compare that
-    field of the key's Item. `absent=True` is true if the key does not exist. `held=token` is true
-    if `key` is the name of a lock that is held with that fencing token.
+    Pass exactly one keyword argument. `value`, `version`, `created`, `modified` and `lease` compare
+    that field of the key's Item. `absent=True` is true if the key does not exist. `held=token` is
+    true if `key` is the name of a lock that is held with that fencing token.
     """
 
     key: Text
@@ -139,11 +139,12 @@ class Compare:
     modified: int | None = None
     absent: bool = False
     held: int | None = None
+    lease: int | None = field(default=None, repr=False)
 
     def __post_init__(self) -> None:
-        numbers = (self.version, self.created, self.modified, self.held)
+        numbers = (self.version, self.created, self.modified, self.lease, self.held)
         if sum(each is not None for each in (self.value, self.absent or None, *numbers)) != 1:
-            names = "value, version, created, modified, absent and held"
+            names = "value, version, created, modified, lease, absent and held"
             raise ValueError(f"Compare({self.key!r}): specify exactly one of {names}")
 
 

@@ -116,14 +116,13 @@ class AsyncWatch:
 
     def _next_question(self, answered: Call[Any], result: object) -> Call[Any] | None:
         """Pass the result to the position, and return the next question, if there is one."""
-        if answered is origin.VERSION or answered is origin.STATUS:
-            # A node that cannot identify itself can still serve the watch.
-            node = result if isinstance(result, Origin) else Origin()
-            if node.cluster_id is None and answered is origin.VERSION:
-                return origin.STATUS
-            self._position.connected(node)
-        else:
+        if answered is not origin.VERSION:
             self._position.checked(result)
+        elif isinstance(result, CallFailed):
+            raise result
+        else:
+            assert isinstance(result, Origin)
+            self._position.connected(result)
         check = self._position.next_check()
         return None if check is None else self._with_timeout(check)
 

@@ -12,6 +12,7 @@ import pytest
 from raftd.client import discovery
 from raftd.ha.systemd import services
 from tests.raftctl.conftest import Raftctl
+from tests.support import canned
 from tests.support.fake_daemon import FakeDaemon
 
 
@@ -25,7 +26,7 @@ class Host:
     def start(self, place: str, name: str) -> FakeDaemon:
         """`place` is system, or run/raftd for a user's own node."""
         path = self.directory / place / name / "raftd.sock"
-        answers = {"GetVersion": {"version": "0.1.0", "node": f"{place}:{name}"}}
+        answers = {"GetVersion": canned.version(node=f"{place}:{name}")}
         return self._stack.enter_context(FakeDaemon(path, answers))
 
 

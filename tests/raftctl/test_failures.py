@@ -11,9 +11,10 @@ from typing import Any
 import pytest
 
 from raftctl.parsing import suggestions
-from raftd import __version__
+from raftd.client.errors import CallError
+from raftd.client.refusals import explain
 from raftd.ha.base import exit_codes
-from raftd.ha.cluster import call_errors
+from raftd.ha.cluster.session import Session
 from raftd.varlink.protocol import INTERFACES, interface_text
 from tests.raftctl.conftest import Raftctl
 from tests.support.canned import base64
@@ -27,11 +28,11 @@ _REASON = {"reason": "because"}
     ("words", "error", "parameters", "code", "sentence"),
     [
         (
-            "kv get k",
+            "kv get k\a",
             "io.raftd.KV.NotFound",
-            {"key": base64(b"k\n")},
+            {"key": base64(b"k\a")},
             5,
-            'key "k\\x0a" does not exist: run `raftctl kv range` to list keys',
+            'key "k\\x07" does not exist: run `raftctl kv range` to list keys',
         ),
         ("kv get k", "io.raftd.KV.NoQuorum", _REASON, 4, "no quorum: because"),
         ("kv put k v", "io.raftd.KV.NoQuorum", _REASON, 4, "no quorum: because"),
@@ -71,7 +72,7 @@ _REASON = {"reason": "because"}
             "io.raftd.KV.Trimmed",
             {"first": 9},
             5,
-            "the history before revision 9 has been trimmed (history limits or low disk space)",
+            "the history before revision 9 was trimmed (history limits or low disk space)",
         ),
         ("leader transfer x", "io.raftd.Node.NoQuorum", _REASON, 4, "no quorum: because"),
         ("leader transfer x", "io.raftd.Node.Refused", _REASON, 6, "refused: because"),
@@ -110,7 +111,7 @@ _REASON = {"reason": "because"}
             4,
             (
                 "busy: the daemon has reached its limit of 8 connections (limits.connections); "
-                "try again later"
+                "nothing was changed: try again later"
             ),
         ),
         (
@@ -132,31 +133,45 @@ _REASON = {"reason": "because"}
             "org.varlink.service.MethodNotFound",
             {"method": "x"},
             1,
-            (
-                "the daemon does not support io.raftd.Node.Reload: it may be older than this "
-                f"raftctl ({__version__})"
-            ),
+            "the daemon does not support io.raftd.Node.Reload: upgrade and restart it",
         ),
         (
             "status",
             "com.example.Odd",
             {"a": "\x1b[2J"},
             1,
-            "unexpected error from the daemon: com.example.Odd (a \\x1b[2J)",
+            "io.raftd.Node.GetStatus failed: the daemon returned com.example.Odd (a \\x1b[2J)",
         ),
         (
             "kv get k",
             "io.raftd.KV.NotFound",
             {},
             5,
-            "key ? does not exist: run `raftctl kv range` to list keys",
+            'key "k" does not exist: run `raftctl kv range` to list keys',
         ),
         (
             "log show 9",
-            "io.raftd.Node.NoSuchEntry",
+            "io.raftd.Node.Refused",
             {},
+            6,
+            "refused: ?",
+        ),
+        (
+            "state --at 9",
+            "io.raftd.Snapshots.NoSuchState",
+            {"index": 9, "first_index": 1, "last_index": 7},
             5,
-            "no entry ?: this node's log has ? to ?",
+            (
+                "the state after entry 9 is not available: this node has the states after"
+                " entries 1 to 7"
+            ),
+        ),
+        (
+            "kv put --ttl 1d k v",
+            "io.raftd.Leases.Lost",
+            {"lease": 7, "reason": "because"},
+            5,
+            "lease 7 is lost: because",
         ),
     ],
 )
@@ -169,7 +184,7 @@ def test_each_error_of_the_daemon_has_a_sentence_and_an_exit_code(
     code: int,
     sentence: str,
 ) -> None:
-    daemon.answers = dict.fromkeys(daemon.answers, Error(error, parameters))
+    daemon.answers = dict.fromkeys([*daemon.answers, "Fetch", "Grant"], Error(error, parameters))
     result = raftctl(*words.split())
     hint = "; run `raftctl status` to check the members" if error.endswith("NoQuorum") else ""
     assert (result.code, result.out) == (code, b"")
@@ -178,13 +193,12 @@ def test_each_error_of_the_daemon_has_a_sentence_and_an_exit_code(
 
 
 def test_every_error_of_the_interfaces_has_a_sentence() -> None:
-    told = set(call_errors._MESSAGES)
-    for name in INTERFACES[1:]:
-        errors = re.findall(r"^error (\w+)", interface_text(name), re.MULTILINE)
-        assert {f"{name}.{error}" for error in errors} <= told
-        assert {known for known in told if known.startswith(f"{name}.")} == {
-            f"{name}.{error}" for error in errors
-        }
+    # A missing key is a result of Get, and the clients use Txn instead of CompareAndSet.
+    not_failures = {"NotFound", "CompareFailed"}
+    for interface in INTERFACES[1:]:
+        names = set(re.findall(r"^error (\w+)", interface_text(interface), re.MULTILINE))
+        for name in names - not_failures:
+            assert name not in str(explain(CallError(f"{interface}.{name}"), "Method"))
 
 
 def test_every_exit_code_is_in_the_manual() -> None:
@@ -331,7 +345,7 @@ def test_an_answer_with_other_fields_is_reported(
 def test_raftctl_debug_shows_the_traceback(
     daemon: FakeDaemon, raftctl: Raftctl, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    daemon.answers["GetStatus"] = {}
+    monkeypatch.setattr(Session, "do", lambda *_: {}["status"])
     result = raftctl("status")
     assert result.err == (
         "raftctl: unexpected error: KeyError: 'status'; set RAFTCTL_DEBUG=1 for a traceback\n"

@@ -113,7 +113,7 @@ def big_log(daemon: FakeDaemon) -> Iterator[FakeDaemon]:
         "entries": entries[asked["first"] - 1 :][: asked["count"]]
     }
     items = [canned.item(b"key%d" % number, b"x" * 500) for number in range(1000)]
-    daemon.answers["Range"] = {"items": items, "more": False}
+    daemon.answers["Range"] = {"items": items, "more": False, "revision": 42}
     daemon.answers["Get"] = {"item": canned.item(b"k", b"line\n" * 100_000)}
     yield daemon
 
@@ -311,26 +311,17 @@ def test_each_command_imports_only_what_it_needs(daemon: FakeDaemon, words: str)
     imported = _imported(daemon, *words.split())
     packages = {name.partition(".")[0] for name in imported}
     assert {"click", "raftctl", "raftd"} <= packages
-    slow = {"trio", "pynng", "msgspec", "rich", "platformdirs", "asyncio", "subprocess", "ssl"}
+    slow = {"trio", "pynng", "rich", "platformdirs", "asyncio", "subprocess", "ssl"}
     assert not packages & slow
-    assert "raftd.ha.cluster.responses" not in imported
-    ours = {name for name in imported if re.match(r"raftd\.(?!ha\b)", name)}
-    parts = ("blocking", "connection", "deadline", "discovery", "errors", "limits", "protocol")
-    records = {"keys"}
-    if words.startswith("status"):
-        records |= {"clocks", "reboots", "finding_codes"}
-    assert ours - {"raftd.workloads", *(f"raftd.workloads.{each}" for each in records)} == {
-        "raftd.client",
-        "raftd.errors",
-        "raftd.interrupts",
-        "raftd.quantities",
-        *(f"raftd.client.{part}" for part in parts),
-    }
+    if words == "status":  # It must take less than 100 ms.
+        assert not imported & {"hashlib", "pathlib", "raftd.client.values"}
     commands = {
         name.split(".")[3] for name in imported if re.match(r"raftctl.commands.\w+\.", name)
     }
     command = words.partition(" ")[0]
-    assert commands - {"log_verify"} == ({command} if command != "--version" else set())
+    assert commands - {"log_verify", "kv_deleting"} == (
+        {command} if command != "--version" else set()
+    )
 
 
 def _complete(daemon: FakeDaemon, line: str) -> list[str]:
@@ -378,19 +369,21 @@ def test_completion_of_keys_goes_to_the_next_slash(daemon: FakeDaemon) -> None:
     daemon.answers["Range"] = {
         "items": [canned.item(key, b"", 1) for key in found],
         "more": False,
+        "revision": 42,
     }
     assert _complete(daemon, "raftctl kv get app/") == ["app/db/", "app/mode"]
     assert _complete(daemon, "raftctl kv put app/db/") == ["app/db/a", "app/db/b"]
     asked = {"prefix": "YXBwLw==", "limit": 200, "stale": True, "timeout_ms": 400}
     assert daemon.asked("Range")[0] == asked
-    daemon.answers["Range"] = {"items": [{}], "more": False}
+    daemon.answers["Range"] = {"items": [{}], "more": False, "revision": 42}
     assert _complete(daemon, "raftctl kv get app/") == []
 
 
 def test_completion_knows_findings_and_mutes(daemon: FakeDaemon) -> None:
-    found = [{"code": "disk-low", "subject": "node2"}, {"code": "disk-slow", "subject": "node3"}]
-    daemon.answers["GetStatus"] = {"status": {"findings": found}}
-    daemon.answers["Range"] = {"items": [canned.item(b"raftd/mutes/disk-low/node1", b"")]}
+    found = [canned.finding("disk-low", "node2", ""), canned.finding("disk-slow", "node3", "")]
+    daemon.answers["GetStatus"] = {"status": canned.healthy() | {"findings": found}}
+    mute = canned.item(b"raftd/mutes/disk-low/node1", b"")
+    daemon.answers["Range"] = {"items": [mute], "more": False, "revision": 42}
     assert _complete(daemon, "raftctl mute no") == ["notify-failed"]
     assert _complete(daemon, "raftctl mute disk-low ") == ["node2"]
     assert _complete(daemon, "raftctl unmute ") == ["disk-low"]
@@ -398,7 +391,11 @@ def test_completion_knows_findings_and_mutes(daemon: FakeDaemon) -> None:
 
 
 def test_completion_knows_the_jobs(daemon: FakeDaemon) -> None:
-    daemon.answers["Range"] = {"items": [canned.item(b"raftd/jobs/backup", b"")], "more": False}
+    daemon.answers["Range"] = {
+        "items": [canned.item(b"raftd/jobs/backup", b"")],
+        "more": False,
+        "revision": 42,
+    }
     for command in ("jobs", "once"):
         assert _complete(daemon, f"raftctl {command} ba") == ["backup"]
 

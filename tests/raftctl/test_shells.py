@@ -84,6 +84,7 @@ def _store(daemon, keys):
     daemon.answers["Range"] = {
         "items": [canned.item(key.encode(), b"") for key in keys],
         "more": False,
+        "revision": 42,
     }
 
 

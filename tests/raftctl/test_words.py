@@ -6,7 +6,7 @@ import ast
 import re
 import sys
 import time
-from typing import NotRequired, get_origin, get_type_hints
+from typing import get_args, get_type_hints
 
 import pytest
 from hypothesis import example, given
@@ -15,10 +15,10 @@ from hypothesis import strategies as st
 from raftctl.output import listing, table
 from raftctl.output.printer import UNLIMITED
 from raftctl.output.table import Cell, Column
+from raftd import reports
 from raftd.ha.base import formats, text
-from raftd.ha.cluster import responses
-from raftd.varlink.protocol import KV, LEASES, NODE, interface_text
-from tests.support import canned
+from raftd.ha.cluster import lease_calls
+from raftd.varlink.protocol import LEASES, NODE, SNAPSHOTS, interface_text
 from tests.support.paths import REPOSITORY
 
 
@@ -61,7 +61,7 @@ def test_bytes_are_escaped_like_text(data: bytes) -> None:
 @example("e\u0301\u0301\u0301".encode() * 9, 5)
 @example("\U0001f600".encode() * 9, 5)
 def test_a_value_is_cut_as_if_all_of_it_had_been_escaped(data: bytes, room: int) -> None:
-    start = listing._start_of(canned.base64(data), room, base64=False)
+    start = listing._start_of(data, room, base64=False)
     assert text.cut(start, room, "…") == text.cut(text.readable(data), room, "…")
 
 
@@ -176,32 +176,28 @@ def test_colours_do_not_move_columns() -> None:
 
 
 @pytest.mark.parametrize(
-    "shape",
-    [responses.Member, responses.Status, responses.Entry, responses.Segment, responses.LogInfo],
+    ("interface", "name", "shape"),
+    [
+        (NODE, "Entry", reports.LogEntry),
+        (NODE, "Segment", reports.SegmentInfo),
+        (NODE, "LogInfo", reports.LogInfo),
+        (NODE, "Verification", reports.VerificationReport),
+        (SNAPSHOTS, "Snapshot", reports.SnapshotInfo),
+        (LEASES, "Claim", lease_calls.Claim),
+    ],
 )
-def test_the_shapes_of_answers_are_those_of_the_interface(shape: type) -> None:
-    _compare(shape, interface_text(NODE))
-
-
-def test_an_item_has_the_fields_of_the_interface() -> None:
-    _compare(responses.Item, interface_text(KV))
-
-
-def test_a_claim_has_the_fields_of_the_interface() -> None:
-    _compare(responses.Claim, interface_text(LEASES))
-
-
-def _compare(shape: type, interface: str) -> None:
-    found = re.search(rf"^type {shape.__name__} \((.*?)^\)", interface, re.MULTILINE | re.DOTALL)
+def test_a_reply_has_the_fields_of_the_interface(interface: str, name: str, shape: type) -> None:
+    text = interface_text(interface)
+    found = re.search(rf"^type {name} \((.*?)^\)", text, re.MULTILINE | re.DOTALL)
     assert found is not None
     fields = dict(re.findall(r"(\w+): ([^,\n]+)", found[1]))
-    assert list(fields) == list(get_type_hints(shape))
-    optional = {name for name, kind in fields.items() if kind.startswith("?")}
-    hints = get_type_hints(shape, include_extras=True)
-    assert optional == {name for name, hint in hints.items() if get_origin(hint) is NotRequired}
+    hints = get_type_hints(shape)
+    assert list(fields) == list(hints)
+    optional = {field for field, kind in fields.items() if kind.startswith("?")}
+    assert optional == {field for field, hint in hints.items() if type(None) in get_args(hint)}
 
 
-def test_raftctl_needs_no_library_but_click_and_rich() -> None:
+def test_raftctl_needs_no_library_but_click_msgspec_and_rich() -> None:
     """import-linter can only forbid the libraries that it is told of. test_process.py checks what
     is imported when."""
     imported = set()
@@ -212,4 +208,4 @@ def test_raftctl_needs_no_library_but_click_and_rich() -> None:
             elif isinstance(node, ast.ImportFrom):
                 imported.add(node.module)
     packages = {module.partition(".")[0] for module in imported}
-    assert packages - sys.stdlib_module_names == {"raftctl", "raftd", "click", "rich"}
+    assert packages - sys.stdlib_module_names == {"raftctl", "raftd", "click", "msgspec", "rich"}

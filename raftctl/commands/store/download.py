@@ -9,14 +9,16 @@ from pathlib import Path
 from typing import Any
 
 from raftctl.output.progress import Bar
-from raftd.client.protocol import SNAPSHOTS
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster import encoding
+from raftd.ha.cluster import snapshot_calls
 from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.snapshot_calls import Piece
 from raftd.storage import backup
 from raftd.storage.backup import Backup, InvalidBackup
+
+_INCOMPLETE = "invalid response from the daemon: part of the snapshot is missing"
 
 
 def target(name: str) -> Path | None:
@@ -36,12 +38,11 @@ def target(name: str) -> Path | None:
 def fetch(session: Session, path: Path | None, at: int | None, *, is_stale: bool = False) -> Backup:
     """Save the latest snapshot, or the state after entry `at`, to a `target`. A failure leaves no
     file at `path`."""
-    parameters = {} if at is None else {"at": at}
-    replies = session.stream(f"{SNAPSHOTS}.Fetch", parameters)
+    replies = session.stream(snapshot_calls.fetch(at))
+    about = _described(next(replies))
+    if is_stale:
+        about = about._replace(version=about.version + backup.STALE)
     try:
-        about = Backup(**next(replies)["snapshot"])
-        if is_stale:
-            about = about._replace(version=about.version + backup.STALE)
         pieces = _pieces(replies, Bar(about.size))
         if path is None:
             # Not through sys.stdout, whose broken pipe would make raftctl exit with status 0.
@@ -55,8 +56,6 @@ def fetch(session: Session, path: Path | None, at: int | None, *, is_stale: bool
             writer.finish(about)
         finally:
             writer.abandon()
-    except (KeyError, TypeError, StopIteration):
-        raise Failure("invalid response from the daemon: part of the snapshot is missing") from None
     except InvalidBackup as error:
         raise Failure(f"the snapshot download is incomplete: {error}; try again") from None
     except OSError as error:
@@ -64,11 +63,21 @@ def fetch(session: Session, path: Path | None, at: int | None, *, is_stale: bool
     return about
 
 
-def _pieces(replies: Iterator[dict[str, Any]], bar: Bar) -> Iterator[bytes]:
+def _described(first: Piece) -> Backup:
+    """Return the metadata for a backup of the snapshot that the first reply describes."""
+    if first.snapshot is None:
+        raise Failure(_INCOMPLETE)
+    return Backup(**{name: getattr(first.snapshot, name) for name in Backup._fields})
+
+
+def _pieces(replies: Iterator[Piece], bar: Bar) -> Iterator[bytes]:
     done = 0
     for reply in replies:
-        yield (piece := encoding.from_wire(reply["data"]))
-        bar.show(done := done + len(piece))
+        if reply.data is None:
+            raise Failure(_INCOMPLETE)
+        yield reply.data
+        done += len(reply.data)
+        bar.show(done)
 
 
 def summary(about: Backup, path: Path | None) -> str:

@@ -2,25 +2,27 @@
 
 from __future__ import annotations
 
-import re
+import time
 from collections.abc import Mapping
-from functools import partial
+from contextlib import suppress
 from types import MappingProxyType
-from typing import Any
 
 import click
 
+from raftctl.commands.store.kv_deleting import delete_prefix, protect_locks
 from raftctl.output import json_fields
 from raftctl.output.command_session import CommandSession
 from raftctl.output.listing import show
 from raftctl.parsing import arguments, ttl
 from raftctl.parsing.completion import complete_keys
 from raftctl.parsing.options import Group, exactly_one, pass_session
-from raftd.client.protocol import KV
+from raftd.client import calls
+from raftd.client.values import Compare, Delete, Put, Txn, Written
+from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.base.text import document
-from raftd.ha.cluster import encoding
+from raftd.ha.base.text import cut, document, readable
+from raftd.ha.cluster import keys
 
 _EXAMPLES = """
 raftctl kv put app/mode blue
@@ -134,37 +136,53 @@ def put(
     Otherwise the command exits with status 8.
     """
     exactly_one(VALUE=value, file=file)
-    parameters = _parameters(session, key, base64) | new_value(value, file, base64)
-    until: dict[str, int] = {}
-    words = ""
-    write = partial(_write, session, held)
+    name = arguments.argument(key, "KEY", base64=base64)
+    data = arguments.value(value, file, base64=base64)
     if lifetime is None:
-        answer = write(parameters)
+        written = _write(session, Put(name, data), held)
+        changed(session, written.revision, written.existed, _outcome(written))
     else:
-        answer, until, words = ttl.put(session, write, parameters, lifetime)
-    existed = answer["existed"]
-    outcome = "replaced" if existed else "new"
-    changed(session, answer["revision"], existed, outcome, until, words)
+        _put_with_lease(session, name, data, held, lifetime)
 
 
-def _write(
-    session: CommandSession, held: tuple[str, int] | None, parameters: dict[str, Any]
-) -> dict[str, Any]:
-    """Write the key and return a Put response. With `held`, use a transaction that checks it."""
+def _put_with_lease(
+    session: CommandSession, key: bytes, value: bytes, held: tuple[str, int] | None, ttl_s: int
+) -> None:
+    """Write the key with a lease of its own, and print when it expires."""
+    lease = session.do(calls.grant(ttl_s))
+    try:
+        written = _write(session, Put(key, value, lease=lease.id), held)
+    except Failure as error:
+        if error.code != ExitCode.OUTCOME_UNKNOWN:
+            with suppress(Failure):  # the lease then expires on its own
+                session.do(calls.revoke(lease.id))
+        raise
+    left_s = lease.until - time.clock_gettime(time.CLOCK_BOOTTIME)
+    until_ms = int((time.time() + left_s) * 1000)
+    ttl_ms = round(lease.ttl * 1000)
+    words = f", exists until {formats.moment(until_ms)}"
+    if lease.ttl > ttl_s:
+        words += f": the minimum TTL is {formats.duration(ttl_ms)}"
+    expiry = {"lease": lease.id, "ttl_ms": ttl_ms, "until_ms": until_ms}
+    changed(session, written.revision, written.existed, _outcome(written), expiry, words)
+
+
+def _write(session: CommandSession, put: Put, held: tuple[str, int] | None) -> Written:
+    """Write the key. With `held`, use a transaction that checks the lock's token."""
     if held is None:
-        return session.call(f"{KV}.Put", parameters, changes=True)
+        return session.do(calls.put(put.key, put.value, put.lease))
     lock, token = held
-    put = {"put" if name == "key" else name: value for name, value in parameters.items()}
-    timeout = {"timeout_ms": put.pop("timeout_ms")}
-    name = encoding.wire(arguments.argument(lock, "LOCK", base64=False))
-    is_new = {"txn": {"compare": [{"key": put["put"], "absent": True}]}}
-    txn = {"compare": [{"key": name, "held": token}], "then": [is_new, put]}
-    answer = session.call(f"{KV}.Txn", txn | timeout, changes=True)
-    if not answer["succeeded"]:
+    is_held = Compare(arguments.argument(lock, "LOCK", base64=False), held=token)
+    is_new = Txn([Compare(put.key, absent=True)])
+    outcome = session.do(calls.txn(Txn([is_held], [is_new, put])))
+    if not outcome.succeeded:
         message = f'nothing was changed: the lock "{lock}" is no longer held with token {token}'
         raise Failure(message, ExitCode.COMPARE_FAILED)
-    existed = not answer["results"][0]["txn"]["succeeded"]
-    return {"revision": answer["revision"], "existed": existed}
+    return Written(outcome.revision, existed=not outcome.results[0].txn)
+
+
+def _outcome(written: Written) -> str:
+    return "replaced" if written.existed else "new"
 
 
 @kv.command(
@@ -193,17 +211,21 @@ def get(
     node acknowledged before the command started. Exits with status 5 if the key does not exist, or
     if the history no longer includes the requested revision.
     """
-    parameters = _parameters(session, key, base64) | {"stale": stale} | _at(revision)
-    item = session.call(f"{KV}.Get", parameters)["item"]
+    name = arguments.argument(key, "KEY", base64=base64)
+    item = session.do(calls.get(name, revision, stale=stale))
+    if item is None:
+        shown = cut(readable(name), 60, "...")
+        message = f'key "{shown}" does not exist: run `raftctl kv range` to list keys'
+        raise Failure(message, ExitCode.NOT_FOUND)
     printer = session.printer
     if session.json:
         printer.json(json_fields.item_json(item, base64=base64))
     elif base64:
-        printer.lines([encoding.wire(encoding.from_wire(item["value"]))])
+        printer.lines([calls.wire(item.value)])
     elif raw or not printer.terminal:
-        printer.raw(encoding.from_wire(item["value"]))
+        printer.raw(item.value)
     else:
-        printer.lines([document(encoding.from_wire(item["value"])).removesuffix("\n")])
+        printer.lines([document(item.value).removesuffix("\n")])
 
 
 @kv.command(
@@ -229,44 +251,27 @@ def delete(session: CommandSession, key: str, prefix: bool, force: bool, base64:
     The lock NAME keeps keys below NAME/. If the deletion would break a lock that is in use, the
     command deletes nothing, and exits with status 6.
     """
+    name = arguments.argument(key, "KEY", base64=base64)
     if prefix:
-        _delete_all(session, arguments.argument(key, "KEY", base64=base64), force=force)
+        _delete_all(session, name, force=force)
         return
-    parameters = _parameters(session, key, base64)
     if not force:
-        protect_locks(session, [{"delete": parameters["key"]}])
-    answer = session.call(f"{KV}.Delete", parameters, changes=True)
-    existed = answer["deleted"] > 0
-    changed(session, answer["revision"], existed, "deleted" if existed else "did not exist")
-
-
-def protect_locks(session: CommandSession, operations: list[dict[str, Any]]) -> None:
-    """Raise Failure if one of these operations of a transaction would break a lock."""
-    if any(map(_may_break_a_lock, operations)):
-        from raftctl.commands.store import kv_deleting  # noqa: PLC0415 - it takes long to load
-
-        kv_deleting.protect_locks(session, operations)
-
-
-def _may_break_a_lock(operation: dict[str, Any]) -> bool:
-    if "delete" not in operation:
-        return "txn" in operation
-    key = encoding.from_wire(operation["delete"])
-    return "prefix" in operation or re.search(rb"/[0-9a-f]+\Z", key) is not None
+        protect_locks(session, [Delete(name)])
+    result = session.do(calls.delete(name, prefix=False))
+    existed = result.deleted > 0
+    changed(session, result.revision, existed, "deleted" if existed else "did not exist")
 
 
 def _delete_all(session: CommandSession, prefix: bytes, *, force: bool) -> None:
     if not prefix:
         raise click.UsageError("An empty KEY with --prefix would remove all keys.")
-    from raftctl.commands.store import kv_deleting  # noqa: PLC0415 - it takes long to load
-
-    steps = kv_deleting.delete_prefix(session, prefix, force=force)
+    steps = delete_prefix(session, prefix, force=force)
     deleted, revision = steps.deleted, steps.revision
     if session.json:
         session.printer.json({"revision": revision, "deleted": deleted})
     else:
-        keys = "1 key" if deleted == 1 else f"{deleted} keys"
-        session.printer.lines([f"revision {revision} ({keys} deleted)"])
+        count = "1 key" if deleted == 1 else f"{deleted} keys"
+        session.printer.lines([f"revision {revision} ({count} deleted)"])
 
 
 @kv.command(
@@ -302,21 +307,8 @@ def range_(
     More than 1000 keys are read in several requests, all at the same revision.
     """
     start = arguments.argument(prefix, "PREFIX", base64=base64)
-    from raftd.ha.cluster.keys import pages  # noqa: PLC0415 - the typed calls take long to load
-
-    found = pages(session, start, limit, {"stale": stale} | _at(revision))
+    found = keys.item_pages(session, start, limit=limit, revision=revision, stale=stale)
     show(session, found, keys_only=keys_only, base64=base64)
-
-
-def _parameters(session: CommandSession, key: str, base64: bool) -> dict[str, Any]:
-    return {
-        "key": encoding.wire(arguments.argument(key, "KEY", base64=base64)),
-        "timeout_ms": session.timeout_ms,
-    }
-
-
-def new_value(value: str | None, file: str | None, base64: bool) -> dict[str, str]:
-    return {"value": encoding.wire(arguments.value(value, file, base64=base64))}
 
 
 def changed(
@@ -332,7 +324,3 @@ def changed(
         session.printer.json({"revision": revision, "existed": existed, **more})
     else:
         session.printer.lines([f"revision {revision} ({outcome}){words}"])
-
-
-def _at(revision: int | None) -> dict[str, int]:
-    return {} if revision is None else {"revision": revision}

@@ -2,23 +2,19 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
-
 import click
 
-from raftctl.commands.store.kv import changed, force_option, new_value, protect_locks
+from raftctl.commands.store.kv import changed, force_option
+from raftctl.commands.store.kv_deleting import protect_locks
 from raftctl.output.command_session import CommandSession
 from raftctl.parsing import arguments
 from raftctl.parsing.completion import complete_keys
 from raftctl.parsing.options import Command, exactly_one, pass_session
-from raftd.client.protocol import KV
+from raftd.client import calls
+from raftd.client.values import Compare, Delete, Get, Item, Put, Txn
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import cut, readable
-from raftd.ha.cluster import encoding
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Item
 
 
 @click.command(
@@ -63,36 +59,30 @@ def cas(
     """
     exactly_one(expect=expect, expect_revision=expect_revision, absent=absent)
     exactly_one(VALUE=value, file=file, delete=delete)
-    name = encoding.wire(arguments.argument(key, "KEY", base64=base64))
-    compare: dict[str, Any] = {"key": name, "modified": expect_revision or 0}
-    if expect is not None:
-        wanted = arguments.argument(expect, "--expect", base64=base64)
-        compare = {"key": name, "value": encoding.wire(wanted)}
-    change = {"delete": name} if delete else {"put": name, **new_value(value, file, base64)}
+    name = arguments.argument(key, "KEY", base64=base64)
+    if expect is None:
+        compare = Compare(name, modified=expect_revision or 0)
+    else:
+        compare = Compare(name, value=arguments.argument(expect, "--expect", base64=base64))
+    change = Delete(name) if delete else Put(name, arguments.value(value, file, base64=base64))
     if not force:
         protect_locks(session, [change])
-    parameters = {
-        "compare": [compare],
-        "then": [change],
-        "otherwise": [{"get": name}],
-        "timeout_ms": session.timeout_ms,
-    }
-    answer = session.call(f"{KV}.Txn", parameters, changes=True)
-    if not answer["succeeded"]:
-        raise Failure(_not_as_expected(answer["results"][0]["items"]), ExitCode.COMPARE_FAILED)
+    outcome = session.do(calls.txn(Txn([compare], [change], [Get(name)])))
+    if not outcome.succeeded:
+        raise Failure(_not_as_expected(outcome.results[0].item), ExitCode.COMPARE_FAILED)
     existed = expect is not None or bool(expect_revision)
     if delete:
-        changed(session, answer["revision"], existed, "deleted" if existed else "did not exist")
+        changed(session, outcome.revision, existed, "deleted" if existed else "did not exist")
     else:
-        changed(session, answer["revision"], existed, "replaced" if existed else "new")
+        changed(session, outcome.revision, existed, "replaced" if existed else "new")
 
 
-def _not_as_expected(found: list[Item]) -> str:
-    """Return the error message for a failed comparison. `found` has the key, if it exists."""
-    if not found:
+def _not_as_expected(found: Item | None) -> str:
+    """Return the error message for a failed comparison. `found` is the key, if it exists."""
+    if found is None:
         return "compare failed, nothing was changed: the key does not exist"
-    value = cut(readable(encoding.from_wire(found[0]["value"])), 60, "...")
+    value = cut(readable(found.value), 60, "...")
     return (
-        f"compare failed, nothing was changed: the key has revision {found[0]['modified']} and"
+        f"compare failed, nothing was changed: the key has revision {found.modified} and"
         f' value "{value}"'
     )

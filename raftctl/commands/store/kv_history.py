@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from collections.abc import Sequence
+from difflib import unified_diff
+from typing import Any
 
 import click
 
@@ -13,15 +15,13 @@ from raftctl.output.table import Cell, Column
 from raftctl.parsing import arguments
 from raftctl.parsing.completion import complete_keys
 from raftctl.parsing.options import Command, pass_session
-from raftd.client.protocol import KV
+from raftd.client import calls
+from raftd.client.values import Compare, Event, Item, Put, Text, Txn
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean, columns, cut, readable
-from raftd.ha.cluster import encoding, keys
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Event, Item
+from raftd.ha.cluster import keys
 
 _DEFAULT_COUNT = 20
 _TRIM_TIMEOUT_S = 3600.0
@@ -71,11 +71,9 @@ def history(
     """
     name = arguments.argument(key, "KEY", base64=base64)
     prefix = prefix or name.endswith(b"/")
-    parameters = {"key": encoding.wire(name), "prefix": prefix}
+    limit = _DEFAULT_COUNT if count is None else count
     shown = 0
-    for events in keys.history_pages(
-        session, parameters, _DEFAULT_COUNT if count is None else count
-    ):
+    for events in keys.event_pages(session, name, prefix=prefix, limit=limit):
         before = [_replaced(session, event) if patch else None for event in events]
         if session.json:
             for event, item in zip(events, before, strict=True):
@@ -114,30 +112,23 @@ def revert(session: CommandSession, key: str, revision: int, base64: bool) -> No
     and exits with status 8 if the key is modified concurrently, or with status 5 if the key did not
     exist as of REVISION.
     """
-    name = encoding.wire(arguments.argument(key, "KEY", base64=base64))
+    name = arguments.argument(key, "KEY", base64=base64)
     old = _find(session, name, revision)
     if old is None:
         raise Failure(f"the key did not exist after revision {revision}", ExitCode.NOT_FOUND)
     found = _find(session, name)
-    if found is not None and found["value"] == old["value"]:
-        _reverted(session, found["modified"], changed=False)
+    if found is not None and found.value == old.value:
+        _reverted(session, found.modified, changed=False)
         return
-    answer = session.call(
-        f"{KV}.Txn",
-        {
-            "compare": [{"key": name, "modified": 0 if found is None else found["modified"]}],
-            "then": [{"put": name, "value": old["value"]}],
-            "timeout_ms": session.timeout_ms,
-        },
-        changes=True,
-    )
-    if not answer["succeeded"]:
+    unchanged = Compare(name, modified=0 if found is None else found.modified)
+    outcome = session.do(calls.txn(Txn([unchanged], [Put(name, old.value)])))
+    if not outcome.succeeded:
         raise Failure(
             "compare failed, nothing was changed: the key was modified concurrently; check"
             " `raftctl kv history` before you try again",
             ExitCode.COMPARE_FAILED,
         )
-    _reverted(session, answer["revision"], changed=True)
+    _reverted(session, outcome.revision, changed=True)
 
 
 @click.command(
@@ -160,13 +151,12 @@ def trim(session: CommandSession, revision: int | None) -> None:
     does a backup with --newest, until the node takes a snapshot. The command requires root. If it
     is interrupted, run it again.
     """
-    timeout = {"timeout_ms": session.timeout_ms}
+    step_timeout_ms = session.timeout_ms
     if revision is None:
-        asked = {"prefix": encoding.wire(b"raftd/"), "limit": 1, **timeout}
-        revision = session.call(f"{KV}.Range", asked)["revision"]
+        revision = session.do(calls.keys("raftd/", limit=1)).revision
         session.close()  # The next connection has the longer timeout.
     session.timeout = session.timeout or _TRIM_TIMEOUT_S
-    session.call(f"{KV}.Trim", {"revision": revision, **timeout}, changes=True)
+    session.do(keys.trim(revision, step_timeout_ms))
     if session.json:
         session.printer.json({"trimmed": revision})
     else:
@@ -181,71 +171,62 @@ def _reverted(session: CommandSession, revision: int, *, changed: bool) -> None:
         session.printer.lines([f"revision {revision} ({outcome})"])
 
 
-def _find(session: CommandSession, key: str, revision: int | None = None) -> Item | None:
+def _find(session: CommandSession, key: Text, revision: int | None = None) -> Item | None:
     """Return the current item, or the item as of `revision`. Return None if it does not exist."""
-    asked: dict[str, Any] = {"prefix": key, "limit": 1, "timeout_ms": session.timeout_ms}
-    if revision is not None:
-        asked["revision"] = revision
-    items: list[Item] = session.call(f"{KV}.Range", asked)["items"]
-    return items[0] if items and items[0]["key"] == key else None
+    items = session.do(calls.keys(key, limit=1, revision=revision)).items
+    return items[0] if items and items[0].key == calls.text(key) else None
 
 
 def _replaced(session: CommandSession, event: Event) -> Item | None:
     """Return the item that `event` replaced, or None if there was none or it has been trimmed."""
-    if event["version"] == 1:
+    if event.version == 1:
         return None
     try:
-        return _find(session, event["key"], event["revision"] - 1)
+        return _find(session, event.key, event.revision - 1)
     except Failure as failure:
         if failure.code is ExitCode.NOT_FOUND:  # the earlier history has been trimmed
             return None
         raise
 
 
-def _value(event: Event) -> bytes | None:
-    value = event.get("value")
-    return None if value is None else encoding.from_wire(value)
-
-
 def _change(event: Event) -> str:
-    if event.get("value") is None:
+    if event.value is None:
         return "deleted"
-    return "new" if event["version"] == 1 else "changed"
+    return "new" if event.version == 1 else "changed"
 
 
 def _describe_change(event: Event) -> str:
-    if event.get("value") is None and event.get("lease"):
-        return f"lease {event['lease']} ended"
+    if event.value is None and event.lease:
+        return f"lease {event.lease} ended"
     return _change(event)
 
 
 def _as_json(event: Event, before: Item | None, *, patch: bool, base64: bool) -> dict[str, Any]:
-    value = _value(event)
+    value = event.value
     found: dict[str, Any] = {
-        **json_fields.fields("key", encoding.from_wire(event["key"]), base64=base64),
+        **json_fields.fields("key", calls.as_bytes(event.key), base64=base64),
         **({} if value is None else json_fields.fields("value", value, base64=base64)),
         "change": _change(event),
     }
     for name in ("revision", "created", "version", "lease", "uid", "client", "node", "time_ms"):
-        if event.get(name) is not None:
-            found[name] = event.get(name)
+        if getattr(event, name) is not None:
+            found[name] = getattr(event, name)
     if patch and before is not None:
-        old = encoding.from_wire(before["value"])
-        found |= json_fields.fields("before", old, base64=base64)
+        found |= json_fields.fields("before", before.value, base64=base64)
     return found
 
 
-def _table(printer: Printer, events: list[Event], *, values: bool, base64: bool) -> list[str]:
+def _table(printer: Printer, events: Sequence[Event], *, values: bool, base64: bool) -> list[str]:
     """Return the header and one line for each event. On a terminal, values are truncated to fit."""
-    show = encoding.wire if base64 else readable
+    show = calls.wire if base64 else readable
     rows = [
         [
-            str(event["revision"]),
-            formats.moment(event["time_ms"]) if event["time_ms"] else "-",
-            clean(formats.who(event["uid"], event["node"], event.get("client"))),
+            str(event.revision),
+            formats.moment(event.time_ms) if event.time_ms else "-",
+            clean(formats.who(event.uid, event.node, event.client)),
             _describe_change(event),
-            show(encoding.from_wire(event["key"])),
-            show(_value(event) or b""),
+            show(calls.as_bytes(event.key)),
+            show(event.value or b""),
         ]
         for event in events
     ]
@@ -268,12 +249,10 @@ def _table(printer: Printer, events: list[Event], *, values: bool, base64: bool)
 
 def _differences(printer: Printer, event: Event, before: Item | None) -> list[str]:
     """Return the change of the value as the lines of a unified diff."""
-    from difflib import unified_diff  # noqa: PLC0415 - rarely needed
-
-    if before is None and event["version"] != 1:
+    if before is None and event.version != 1:
         return ["  (the previous value is no longer available)"]
-    old = b"" if before is None else encoding.from_wire(before["value"])
-    new = _value(event) or b""
+    old = b"" if before is None else before.value
+    new = event.value or b""
     try:
         lines = list(
             unified_diff(old.decode().splitlines(), new.decode().splitlines(), lineterm="")

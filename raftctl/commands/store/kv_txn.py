@@ -3,28 +3,29 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Any
+from dataclasses import replace
+from functools import partial
+from typing import Any
 
 import click
 
-from raftctl.commands.store.kv import force_option, protect_locks
+from raftctl.commands.store.kv import force_option
+from raftctl.commands.store.kv_deleting import protect_locks
 from raftctl.output import json_fields
 from raftctl.output.command_session import CommandSession
 from raftctl.output.listing import show
 from raftctl.parsing import arguments, txn_file
 from raftctl.parsing.completion import complete_keys
 from raftctl.parsing.options import Command, pass_session
-from raftd.client.protocol import KV
+from raftd.client import calls
+from raftd.client.values import Compare, Delete, Get, Item, Operation, Outcome, Put, Txn
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import cut, readable
-from raftd.ha.cluster import encoding
+from raftd.ha.cluster.call_errors import as_failure
 
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Item
-
-_Encoder = Callable[[str, str], str]
-"""Encodes a word of the command line for the socket. The second argument labels it in errors."""
+_Reader = Callable[[str, str], bytes]
+"""Returns the bytes of a word of the command line. The second argument labels it in errors."""
 
 _NOTES = """FILE is a JSON object with the lists "compare", "then" and "otherwise". The
 format is that of io.raftd.KV.Txn, with text instead of base64:
@@ -88,76 +89,72 @@ def txn(
     status 6 if a deletion in either branch would break a lock that is in use.
     """
     if file is None:
-        parameters = _from_options(given, base64=base64)
+        transaction = _from_options(given, base64=base64)
     elif any(given.values()):
         raise click.UsageError("Specify either FILE or options, not both.")
     else:
-        parameters = txn_file.read(file, base64=base64)
-    if not any(parameters.values()):
+        transaction = txn_file.read(file, base64=base64)
+    if not (transaction.compare or transaction.then or transaction.otherwise):
         raise click.UsageError("Nothing to do: specify FILE, or options such as --put.")
+    with as_failure():
+        call = calls.txn(transaction)
     if not force:
-        protect_locks(session, [*parameters.get("then", ()), *parameters.get("otherwise", ())])
-    asked = parameters | {"timeout_ms": session.timeout_ms}
-    answer = session.call(f"{KV}.Txn", asked, changes=True)
+        protect_locks(session, [transaction])
+    # A missing response has the same exit status for all transactions, even if they only read.
+    answer = session.do(replace(call, changes=True))
     if session.json:
         session.printer.json(_as_json(answer, base64=base64))
     else:
         _show(session, answer, base64=base64)
-    if lost := answer.get("results_lost"):
-        what = "the transaction" if answer["succeeded"] else "compare failed and the else branch"
+    if lost := answer.results_lost:
+        what = "the transaction" if answer.succeeded else "compare failed and the else branch"
         raise Failure(
             f"{what} was applied, but the results of its reads were lost: {lost}; do not repeat it",
             ExitCode.FAILED,
         )
-    if not answer["succeeded"]:
-        false = [parameters["compare"][number] for number in answer["failed"]]
+    if not answer.succeeded:
+        false = [transaction.compare[number] for number in answer.failed]
         messages = "; ".join(_describe(each) for each in false)
         raise Failure(f"compare failed: {messages}", ExitCode.COMPARE_FAILED)
 
 
-def _from_options(given: dict[str, Any], *, base64: bool) -> dict[str, list[Any]]:
-    """Return the transaction that the options describe, as the parameters of Txn."""
-
-    def wire(word: str, name: str) -> str:
-        return encoding.wire(arguments.argument(word, name, base64=base64))
-
-    prefixes = [wire(prefix, "PREFIX") for prefix in given["delete_prefix"]]
+def _from_options(given: dict[str, Any], *, base64: bool) -> Txn:
+    """Return the transaction that the options describe."""
+    read = partial(arguments.argument, base64=base64)
+    prefixes = [read(prefix, "PREFIX") for prefix in given["delete_prefix"]]
     if not all(prefixes):
         raise click.UsageError("An empty PREFIX would remove all keys.")
-    compare = _comparisons(given, wire)
-    then = _operations(given, "", wire)
-    then += [{"delete": prefix, "prefix": True} for prefix in prefixes]
-    otherwise = _operations(given, "else_", wire)
-    return {"compare": compare, "then": then, "otherwise": otherwise}
+    compare = _comparisons(given, read)
+    then = _operations(given, "", read)
+    then += [Delete(prefix, prefix=True) for prefix in prefixes]
+    otherwise = _operations(given, "else_", read)
+    return Txn(compare, then, otherwise)
 
 
-def _comparisons(given: dict[str, Any], wire: _Encoder) -> list[dict[str, Any]]:
+def _comparisons(given: dict[str, Any], read: _Reader) -> list[Compare]:
     """Return the comparisons of the --if options."""
     values = [
-        {"key": wire(key, "KEY"), "value": wire(value, "VALUE")} for key, value in given["if_value"]
+        Compare(read(key, "KEY"), value=read(value, "VALUE")) for key, value in given["if_value"]
     ]
     revisions = [
-        {"key": wire(key, "KEY"), "modified": _number("--if-revision", revision)}
+        Compare(read(key, "KEY"), modified=_number("--if-revision", revision))
         for key, revision in given["if_revision"]
     ]
-    absent = [{"key": wire(key, "KEY"), "absent": True} for key in given["if_absent"]]
-    existing = [{"key": wire(key, "KEY"), "is": ">", "version": 0} for key in given["if_exists"]]
+    absent = [Compare(read(key, "KEY"), absent=True) for key in given["if_absent"]]
+    existing = [Compare(read(key, "KEY"), ">", version=0) for key in given["if_exists"]]
     held = [
-        {"key": wire(lock, "LOCK"), "held": _number("--if-held", token)}
+        Compare(read(lock, "LOCK"), held=_number("--if-held", token))
         for lock, token in given["if_held"]
     ]
     return [*values, *revisions, *absent, *existing, *held]
 
 
-def _operations(given: dict[str, Any], branch: str, wire: _Encoder) -> list[dict[str, Any]]:
+def _operations(given: dict[str, Any], branch: str, read: _Reader) -> list[Operation]:
     """Return the reads, writes and deletions of the options whose names begin with `branch`."""
-    gets = [{"get": wire(key, "KEY")} for key in given[f"{branch}get"]]
-    puts = [
-        {"put": wire(key, "KEY"), "value": wire(value, "VALUE")}
-        for key, value in given[f"{branch}put"]
-    ]
-    deletes = [{"delete": wire(key, "KEY")} for key in given[f"{branch}delete"]]
-    return gets + puts + deletes
+    gets = [Get(read(key, "KEY")) for key in given[f"{branch}get"]]
+    puts = [Put(read(key, "KEY"), read(value, "VALUE")) for key, value in given[f"{branch}put"]]
+    deletes = [Delete(read(key, "KEY")) for key in given[f"{branch}delete"]]
+    return [*gets, *puts, *deletes]
 
 
 def _number(option: str, text: str) -> int:
@@ -166,50 +163,55 @@ def _number(option: str, text: str) -> int:
     return int(text)
 
 
-def _describe(compare: dict[str, Any]) -> str:
+def _describe(compare: Compare) -> str:
     """Describe a comparison that was false."""
-    key = f'"{readable(encoding.from_wire(compare["key"]))}"'
-    subject = next(name for name in compare if name not in {"key", "is"})
-    sign, operand = compare.get("is", "="), compare[subject]
-    if subject == "absent":
-        return f"{key} exists" if sign == "=" else f"{key} does not exist"
-    if subject == "value":
-        shown = cut(readable(encoding.from_wire(operand)), 60, "...")
-        return f'the value of {key} is not {"" if sign == "=" else sign + " "}"{shown}"'
-    if (subject, sign, operand) == ("version", ">", 0):
+    key = f'"{readable(calls.as_bytes(compare.key))}"'
+    sign = "" if compare.operator == "=" else f"{compare.operator} "
+    if compare.absent:
+        return f"{key} exists" if compare.operator == "=" else f"{key} does not exist"
+    if compare.value is not None:
+        shown = cut(readable(calls.as_bytes(compare.value)), 60, "...")
+        return f'the value of {key} is not {sign}"{shown}"'
+    if compare.version == 0 and compare.operator == ">":
         return f"{key} does not exist"
-    if subject == "held":
-        return f"{key} is not held with token {operand}"
-    name = "revision" if subject == "modified" else subject
-    return f"the {name} of {key} is not {'' if sign == '=' else sign + ' '}{operand}"
+    if compare.held is not None:
+        return f"{key} is not held with token {compare.held}"
+    numbers = {
+        "version": compare.version,
+        "created": compare.created,
+        "revision": compare.modified,
+        "lease": compare.lease,
+    }
+    name = next(name for name, number in numbers.items() if number is not None)
+    return f"the {name} of {key} is not {sign}{numbers[name]}"
 
 
-def _show(session: CommandSession, answer: dict[str, Any], *, base64: bool) -> None:
+def _show(session: CommandSession, answer: Outcome, *, base64: bool) -> None:
     """Print the revision of the transaction and the keys that it read."""
-    session.printer.lines([f"revision {answer['revision']}"])
+    session.printer.lines([f"revision {answer.revision}"])
     items = list(_items(answer))
     show(session, [items] if items else [], base64=base64)
 
 
-def _items(answer: dict[str, Any]) -> Iterable[Item]:
-    for result in answer["results"]:
-        yield from result["items"]
-        if result.get("txn"):
-            yield from _items(result["txn"])
+def _items(answer: Outcome) -> Iterable[Item]:
+    for result in answer.results:
+        yield from result.items
+        if result.txn is not None:
+            yield from _items(result.txn)
 
 
-def _as_json(answer: dict[str, Any], *, base64: bool) -> dict[str, Any]:
-    lost = answer.get("results_lost")
+def _as_json(answer: Outcome, *, base64: bool) -> dict[str, Any]:
+    lost = answer.results_lost
     results = []
-    for result in answer["results"]:
-        items = [json_fields.item_json(item, base64=base64) for item in result["items"]]
-        found = {"items": items, "more": result["more"], "deleted": result["deleted"]}
-        if result.get("txn"):
-            found["txn"] = _as_json(result["txn"], base64=base64)
+    for result in answer.results:
+        items = [json_fields.item_json(item, base64=base64) for item in result.items]
+        found = {"items": items, "more": result.more, "deleted": result.deleted}
+        if result.txn is not None:
+            found["txn"] = _as_json(result.txn, base64=base64)
         results.append(found)
     return {
-        "succeeded": answer["succeeded"],
-        "revision": answer["revision"],
-        "failed": answer["failed"],
+        "succeeded": answer.succeeded,
+        "revision": answer.revision,
+        "failed": answer.failed,
         "results": results,
     } | ({"results_lost": lost} if lost else {})

@@ -18,7 +18,6 @@ from raftd.client import calls, errors
 from raftd.client.blocking import BlockingNetwork
 from raftd.client.pool import Pool
 from raftd.client.position import Position
-from raftd.client.protocol import NODE
 from raftd.client.sync import Watch
 from raftd.client.values import Change, Event
 from raftd.client.watching import AsyncWatch
@@ -27,7 +26,7 @@ from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean, readable
-from raftd.ha.cluster import call_errors, discovery, encoding
+from raftd.ha.cluster import call_errors, discovery, log_calls
 
 
 @click.command(
@@ -100,7 +99,7 @@ def watch(
     except KeyboardInterrupt:
         return  # the normal way to stop a watch
     except errors.NoAnswer as error:
-        raise call_errors.of_no_answer(error, changes=False) from error
+        raise call_errors.failure_of(error) from error
     except CallFailed as error:
         raise Failure(str(error)) from error
 
@@ -110,7 +109,7 @@ def _warn_if_ahead(session: CommandSession, first: int | None) -> None:
     if first is None:
         return
     with suppress(Failure), closing(session):
-        log_end.warn_if_beyond(session.call(f"{NODE}.GetLogInfo")["info"], first)
+        log_end.warn_if_beyond(session.do(log_calls.info()), first)
 
 
 def _warn_of_gap(change: Change, *, is_node_new: bool) -> None:
@@ -131,10 +130,6 @@ def _after_gap(key: bytes, change: Change, *, for_command: bool) -> tuple[Event,
     return change.events if for_command and change.events else (gap, *change.events)
 
 
-def _bytes(event: Event) -> bytes:
-    return event.key.encode("utf-8", "surrogateescape")
-
-
 def _change(change: Change, event: Event) -> str:
     if change.resync:
         return "trimmed" if event.value is None else "current"
@@ -144,14 +139,14 @@ def _change(change: Change, event: Event) -> str:
 
 
 def _line(change: Change, event: Event, *, base64: bool) -> str:
-    show = encoding.wire if base64 else readable
+    show = calls.wire if base64 else readable
     parts = [str(event.revision)]
     if event.time_ms is not None and event.uid is not None:
         parts += [
             formats.moment(event.time_ms),
             clean(formats.who(event.uid, event.node or "?", event.client)),
         ]
-    parts += [_change(change, event), show(_bytes(event))]
+    parts += [_change(change, event), show(calls.as_bytes(event.key))]
     if event.value is not None:
         parts.append(show(event.value))
     return "  ".join(parts)
@@ -160,7 +155,7 @@ def _line(change: Change, event: Event, *, base64: bool) -> str:
 def _as_json(change: Change, event: Event, *, base64: bool) -> dict[str, Any]:
     value = {} if event.value is None else json_fields.fields("value", event.value, base64=base64)
     found = {
-        **json_fields.fields("key", _bytes(event), base64=base64),
+        **json_fields.fields("key", calls.as_bytes(event.key), base64=base64),
         **value,
         "change": _change(change, event),
         "revision": event.revision,
@@ -175,7 +170,7 @@ def _as_json(change: Change, event: Event, *, base64: bool) -> dict[str, Any]:
 
 
 def _run(command: tuple[str, ...], change: Change, event: Event) -> None:
-    key = _bytes(event)
+    key = calls.as_bytes(event.key)
     if b"\0" in key:
         message = f'skipped "{readable(key)}" of revision {event.revision}'
         click.echo(f"raftctl: {message}: RAFTD_KEY cannot hold a zero byte", err=True)

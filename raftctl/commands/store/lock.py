@@ -5,6 +5,7 @@ from __future__ import annotations
 import fcntl
 import os
 import sys
+from pathlib import Path
 
 import click
 
@@ -82,7 +83,7 @@ def lock(
     pool = Pool(
         BlockingNetwork(), discovery.find(session.node, session.socket), None, session.seconds
     )
-    process = f"{os.getpid()} {os.path.basename(command[0])}"  # noqa: PTH119
+    process = f"{os.getpid()} {Path(command[0]).name}"
     try:
         held = run(
             AsyncLock.open(
@@ -107,7 +108,7 @@ def lock(
         )
         raise Failure(message, ExitCode.NO_QUORUM) from error
     except CallFailed as error:
-        raise call_errors.of_call_failed(error) from error
+        raise call_errors.failure_of(error) from error
     try:
         status = run_locked(held, files, command)
     except Failure:

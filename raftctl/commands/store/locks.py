@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
+import msgspec
 
 from raftctl.output import json_fields, table
 from raftctl.output.command_session import CommandSession
@@ -12,16 +13,13 @@ from raftctl.output.table import Cell, Column
 from raftctl.parsing import arguments
 from raftctl.parsing.completion import complete_locks
 from raftctl.parsing.options import Group, pass_session
-from raftd.client.protocol import LEASES
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import readable
-from raftd.ha.cluster import encoding
+from raftd.ha.cluster import lease_calls
+from raftd.ha.cluster.lease_calls import Claim
 from raftd.workloads.keys import UNITS
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Claim
 
 _HEADS = (
     Column("LOCK"),
@@ -52,13 +50,13 @@ def locks(ctx: click.Context) -> None:
     if ctx.invoked_subcommand is not None:
         return
     session = ctx.ensure_object(CommandSession)
-    claims = sorted(_claims(session), key=lambda each: encoding.from_wire(each["lock"]))
+    claims = sorted(session.do(lease_calls.claims()), key=lambda each: each.lock)
     printer = session.printer
     if session.json:
         for each in claims:
             printer.json(_as_json(each))
         return
-    shown = [each for each in claims if not encoding.from_wire(each["lock"]).startswith(_UNITS)]
+    shown = [each for each in claims if not each.lock.startswith(_UNITS)]
     if shown:
         rows = [[Cell(text) for text in _row(each)] for each in shown]
         printer.lines(table.render(_HEADS, rows, printer.columns, printer.paint))
@@ -78,10 +76,10 @@ def check(session: CommandSession, name: str, token: int) -> None:
     use `raftctl kv put --held`.
     """
     holders = _holders(session, name)
-    holder = next((each for each in holders if each["token"] == token), holders[0])
-    who = formats.who(holder["uid"], holder["node"], holder.get("client"))
-    if holder["token"] != token:
-        message = f'{who} holds the lock "{name}" with token {holder["token"]}'
+    holder = next((each for each in holders if each.token == token), holders[0])
+    who = formats.who(holder.uid, holder.node, holder.client)
+    if holder.token != token:
+        message = f'{who} holds the lock "{name}" with token {holder.token}'
         raise Failure(message, ExitCode.COMPARE_FAILED)
     if session.json:
         session.printer.json(_as_json(holder))
@@ -109,61 +107,54 @@ def break_(session: CommandSession, name: str, reason: str, token: int | None) -
     If the lock has several holders (lock --max), all of them must release it, unless you select one
     with --token.
     """
-    holders = [each for each in _holders(session, name) if token in {None, each["token"]}]
+    holders = [each for each in _holders(session, name) if token in {None, each.token}]
     if not holders:
         message = f'the lock "{name}" is not held with token {token}'
         raise Failure(message, ExitCode.COMPARE_FAILED)
     for holder in holders:
-        parameters = {"lease": holder["lease"], "reason": reason, "timeout_ms": session.timeout_ms}
-        session.call(f"{LEASES}.Close", parameters, changes=True)
+        session.do(lease_calls.close(holder.lease, reason))
         if session.json:
-            session.printer.json(_as_json({**holder, "closed": reason}))
+            session.printer.json(_as_json(msgspec.structs.replace(holder, closed=reason)))
         else:
-            who = formats.who(holder["uid"], holder["node"], holder.get("client"))
+            who = formats.who(holder.uid, holder.node, holder.client)
             session.printer.lines([f"{who} must release the lock within 16 s"])
-
-
-def _claims(session: CommandSession, **parameters: str) -> list[Claim]:
-    asked = {**parameters, "timeout_ms": session.timeout_ms}
-    found: list[Claim] = session.call(f"{LEASES}.Locks", asked)["claims"]
-    return found
 
 
 def _holders(session: CommandSession, name: str) -> list[Claim]:
     """Return the claims that hold the lock. Raises Failure if it is not held."""
-    claims = _claims(session, lock=encoding.wire(arguments.argument(name, "NAME", base64=False)))
+    claims = session.do(lease_calls.claims(arguments.argument(name, "NAME", base64=False)))
     if not claims:
         message = f'the lock "{name}" is not held: run `raftctl locks` to list all locks'
         raise Failure(message, ExitCode.NOT_FOUND)
-    return [each for each in claims if not each["before"]]
+    return [each for each in claims if not each.before]
 
 
 def _row(claim: Claim) -> list[str]:
-    state = f"waits ({claim['before']} before)" if claim["before"] else "held"
-    if claim.get("closed"):
-        state = f"must give it back: {claim['closed']}"
+    state = f"waits ({claim.before} before)" if claim.before else "held"
+    if claim.closed:
+        state = f"must give it back: {claim.closed}"
     return [
-        readable(encoding.from_wire(claim["lock"])),
-        "-" if claim["before"] else str(claim["token"]),
+        readable(claim.lock),
+        "-" if claim.before else str(claim.token),
         state,
-        formats.who(claim["uid"], claim["node"], claim.get("client")),
-        readable(encoding.from_wire(claim["process"])) or "-",
-        formats.moment(claim["since_ms"]),
+        formats.who(claim.uid, claim.node, claim.client),
+        readable(claim.process) or "-",
+        formats.moment(claim.since_ms),
     ]
 
 
 def _as_json(claim: Claim) -> dict[str, Any]:
     """Return a claim as JSON. A waiter has no token yet."""
     found = {
-        **json_fields.fields("lock", encoding.from_wire(claim["lock"]), base64=False),
-        "token": None if claim["before"] else claim["token"],
-        "before": claim["before"],
-        "node": claim["node"],
-        "uid": claim["uid"],
-        "client": claim.get("client"),
-        **json_fields.fields("process", encoding.from_wire(claim["process"]), base64=False),
-        "since_ms": claim["since_ms"],
-        "lease": claim["lease"],
-        "closed": claim.get("closed"),
+        **json_fields.fields("lock", claim.lock, base64=False),
+        "token": None if claim.before else claim.token,
+        "before": claim.before,
+        "node": claim.node,
+        "uid": claim.uid,
+        "client": claim.client,
+        **json_fields.fields("process", claim.process, base64=False),
+        "since_ms": claim.since_ms,
+        "lease": claim.lease,
+        "closed": claim.closed,
     }
     return {name: value for name, value in found.items() if value is not None}

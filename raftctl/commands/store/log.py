@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 import click
+import msgspec
 
 from raftctl.commands.store.log_verify import verify
 from raftctl.output import log_end, log_view
@@ -15,13 +16,13 @@ from raftctl.output.live_log import LiveLog
 from raftctl.output.log_view import EntryLines
 from raftctl.output.printer import Printer
 from raftctl.parsing.options import Group, pass_session
-from raftd.client.protocol import NODE
+from raftd.client.calls import wire
+from raftd.errors import NoSuchEntry
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster import encoding
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Entry, LogInfo
+from raftd.ha.cluster import log_calls
+from raftd.ha.cluster.call_errors import failure_of
+from raftd.reports import LogEntry, LogInfo
 
 _PAGE = 500
 _DEFAULT_COUNT = 10
@@ -103,13 +104,13 @@ def show(session: CommandSession, index: int, full: bool) -> None:
     Prints all fields of the entry, and its payload as text or as a hex dump. Exits with status 5 if
     the entry is not, or no longer, in this node's log.
     """
-    answer = session.call(f"{NODE}.GetLogEntry", {"index": index})
+    found = session.do(log_calls.entry(index))
+    entry = found.entry
+    payload = found.payload
     printer = session.printer
     if session.json:
-        printer.json(answer["entry"] | {"payload_base64": answer["payload"]})
+        printer.json(msgspec.to_builtins(entry) | {"payload_base64": wire(payload)})
         return
-    payload = encoding.from_wire(answer["payload"])
-    entry: Entry = answer["entry"]
     printer.lines(log_view.entry_at_length(entry, payload, printer.columns, printer.paint))
     shown = payload if full else payload[:_SHOWN_BYTES]
     if shown:
@@ -126,10 +127,10 @@ def info(session: CommandSession) -> None:
 
     A file's ENTRIES and TERMS do not include entries that were replaced later.
     """
-    answer: LogInfo = session.call(f"{NODE}.GetLogInfo")["info"]
+    answer = session.do(log_calls.info())
     printer = session.printer
     if session.json:
-        printer.json(answer)
+        printer.json(msgspec.to_builtins(answer))
     else:
         printer.lines(log_view.information(answer, printer.columns, printer.paint))
 
@@ -138,7 +139,7 @@ log.add_command(verify)
 
 
 class _Sink(Protocol):
-    def show(self, entries: Sequence[Entry]) -> None:
+    def show(self, entries: Sequence[LogEntry]) -> None:
         """Print entries, or new states of entries."""
 
 
@@ -146,9 +147,9 @@ class _JsonLines:
     def __init__(self, printer: Printer) -> None:
         self._printer = printer
 
-    def show(self, entries: Sequence[Entry]) -> None:
+    def show(self, entries: Sequence[LogEntry]) -> None:
         for entry in entries:
-            self._printer.json(entry)
+            self._printer.json(msgspec.to_builtins(entry))
 
 
 class _Lines:
@@ -156,7 +157,7 @@ class _Lines:
         self._printer = printer
         self._lines = lines
 
-    def show(self, entries: Sequence[Entry]) -> None:
+    def show(self, entries: Sequence[LogEntry]) -> None:
         self._lines.prepare(entries)
         for entry in entries:
             self._printer.lines([*self._lines.date(entry), self._lines.line(entry)])
@@ -171,7 +172,7 @@ class _UnderHead:
         self._below = below
         self._done = False
 
-    def show(self, entries: Sequence[Entry]) -> None:
+    def show(self, entries: Sequence[LogEntry]) -> None:
         if not self._done:
             self._lines.prepare(entries)
             self._printer.lines(self._lines.head())
@@ -192,7 +193,7 @@ def _sink(session: CommandSession, *, redraw: bool) -> _Sink:
 def _follow(
     session: CommandSession, sink: _Sink, lines: int | None, first: int | None, hidden: set[str]
 ) -> None:
-    held = _held(session)
+    held = session.do(log_calls.info())
     if first is not None:
         _require_in_log(held, first, None)
         log_end.warn_if_beyond(held, first)
@@ -201,12 +202,12 @@ def _follow(
     session.printer.end_with_reader()
     newest = first
     try:
-        for answer in session.stream(f"{NODE}.ReadLog", {"follow": True, "first": first}):
-            entries = _shown(answer["entries"], hidden)
+        for received in session.stream(log_calls.follow(first)):
+            entries = _shown(received, hidden)
             if entries:
                 sink.show(entries)
                 session.printer.flush()
-            newest = max([newest, *(entry["index"] for entry in answer["entries"])])
+            newest = max([newest, *(entry.index for entry in received)])
     except Failure as failure:
         if failure.code is not ExitCode.NO_DAEMON:
             raise
@@ -214,36 +215,30 @@ def _follow(
         raise Failure(f"{failure}; {again}", failure.code) from failure
 
 
-def _held(session: CommandSession) -> LogInfo:
-    found: LogInfo = session.call(f"{NODE}.GetLogInfo")["info"]
-    return found
-
-
 def _require_in_log(info: LogInfo, index: int, last: int | None) -> None:
     """Raises Failure if the log no longer has the entry `index`, or if it is after `last`."""
-    if index < info["first_index"] or (last is not None and index > last):
-        message = f"no entry {index}: this node's log {log_view.held(info)}"
-        raise Failure(message, ExitCode.NOT_FOUND)
+    if index < info.first_index or (last is not None and index > last):
+        raise failure_of(NoSuchEntry(index, info.first_index, info.last_index))
 
 
 def _pages(
     session: CommandSession, lines: int | None, first: int | None, hidden: set[str]
-) -> Iterator[list[Entry]]:
+) -> Iterator[list[LogEntry]]:
     """Yield the requested entries, at most _PAGE at a time."""
-    held = _held(session)
+    held = session.do(log_calls.info())
     if first is not None:
-        _require_in_log(held, first, held["last_index"])
-    elif held["first_index"] > held["last_index"]:
-        click.echo(f"raftctl: this node's log {log_view.held(held)}", err=True)
+        _require_in_log(held, first, held.last_index)
+    elif held.first_index > held.last_index:
+        click.echo("raftctl: this node's log is empty", err=True)
         return
     else:
         lines = _DEFAULT_COUNT if lines is None else lines
         first = _start(session, held, lines, hidden)
-    while first <= held["last_index"] and lines != 0:
-        entries = _read(session, first, min(first + _PAGE - 1, held["last_index"]))
+    while first <= held.last_index and lines != 0:
+        entries = session.do(log_calls.entries(first, min(first + _PAGE - 1, held.last_index)))
         if not entries:
             return  # the entries were truncated meanwhile
-        first = max(entries[-1]["index"], first) + 1
+        first = max(entries[-1].index, first) + 1
         shown = _shown(entries, hidden)[:lines]
         if shown:
             yield shown
@@ -252,11 +247,12 @@ def _pages(
 
 def _start(session: CommandSession, held: LogInfo, count: int, hidden: set[str]) -> int:
     """Return the index at which the last `count` visible entries start, or the log's first one."""
-    start = held["last_index"] + 1
+    start = held.last_index + 1
     size = min(_PAGE, 2 * count + 8)  # usually enough to need only one call
-    while count > 0 and start > held["first_index"]:
-        end, start = start - 1, max(held["first_index"], start - size)
-        indexes = [entry["index"] for entry in _shown(_read(session, start, end), hidden)]
+    while count > 0 and start > held.first_index:
+        end, start = start - 1, max(held.first_index, start - size)
+        entries = session.do(log_calls.entries(start, end))
+        indexes = [entry.index for entry in _shown(entries, hidden)]
         if len(indexes) >= count:
             return indexes[-count]
         count -= len(indexes)
@@ -264,11 +260,5 @@ def _start(session: CommandSession, held: LogInfo, count: int, hidden: set[str])
     return start
 
 
-def _read(session: CommandSession, first: int, last: int) -> list[Entry]:
-    parameters = {"first": first, "count": last - first + 1}
-    entries: list[Entry] = session.call(f"{NODE}.ReadLog", parameters)["entries"]
-    return entries
-
-
-def _shown(entries: list[Entry], hidden: set[str]) -> list[Entry]:
-    return [entry for entry in entries if entry["kind"] not in hidden]
+def _shown(entries: list[LogEntry], hidden: set[str]) -> list[LogEntry]:
+    return [entry for entry in entries if entry.kind not in hidden]

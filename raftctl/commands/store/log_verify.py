@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from typing import Any
+from collections.abc import Iterator
 
 import click
+import msgspec
 
 from raftctl.output.command_session import CommandSession
 from raftctl.output.progress import Bar
 from raftctl.parsing.options import Command, pass_session
-from raftd.client.protocol import NODE
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
+from raftd.ha.cluster import log_calls
+from raftd.reports import VerificationReport
 
 
 @click.command(
@@ -37,44 +38,43 @@ def verify(session: CommandSession) -> int:
     """
     result = _request(session)
     if session.json:
-        session.printer.json(result)
+        session.printer.json(msgspec.to_builtins(result))
     else:
         session.printer.lines(_describe(result))
-    return ExitCode.FAILED if result["damage"] else ExitCode.OK
+    return ExitCode.FAILED if result.damage else ExitCode.OK
 
 
-def _request(session: CommandSession) -> Mapping[str, Any]:
+def _request(session: CommandSession) -> VerificationReport:
     """Return the node's result, and show its progress in the meantime. Raises Failure."""
     bar = None
-    for reply in session.stream(f"{NODE}.VerifyLog"):
-        bar = bar or Bar(reply["total_bytes"])
-        bar.show(reply["done_bytes"])
-        result: Mapping[str, Any] | None = reply.get("verification")
-        if result is not None:
-            return result
+    for reply in session.stream(log_calls.verify()):
+        bar = bar or Bar(reply.total_bytes)
+        bar.show(reply.done_bytes)
+        if reply.verification is not None:
+            return reply.verification
     raise Failure("invalid response from the daemon: the result is missing")
 
 
-def _describe(result: Mapping[str, Any]) -> Iterator[str]:
-    count = result["segments"]
+def _describe(result: VerificationReport) -> Iterator[str]:
+    count = result.segments
     files = "1 segment" if count == 1 else f"{count} segments"
-    if result["snapshot_index"]:
-        files += f" and the snapshot up to entry {result['snapshot_index']}"
-    yield f"Checked {files}, {formats.size(result['size_bytes'])}."
-    if not result["damage"]:
+    if result.snapshot_index:
+        files += f" and the snapshot up to entry {result.snapshot_index}"
+    yield f"Checked {files}, {formats.size(result.size_bytes)}."
+    if not result.damage:
         yield "No corruption found."
         return
-    for damage in result["damage"]:
-        place = damage["file"]
-        if damage["offset"] is not None:
-            place += f", byte {damage['offset']}"
-        yield f"Corrupt: {place}: {damage['reason']}."
-    if result["repaired"]:
+    for damage in result.damage:
+        place = damage.file
+        if damage.offset is not None:
+            place += f", byte {damage.offset}"
+        yield f"Corrupt: {place}: {damage.reason}."
+    if result.repaired:
         yield "The node has repaired its data, and its files are intact now."
         yield "Check this host's disk and memory, because the fault may recur."
     else:
-        yield f"The node cannot repair its data: {result['why_not_repaired']}."
+        yield f"The node cannot repair its data: {result.why_not_repaired}."
         yield "Do not stop the node, because it would not start again. It retries automatically."
-    if kept_in := result.get("kept_in"):
+    if result.kept_in:
         yield "No other member could confirm the node's keys and values."
-        yield f"The previous log and snapshot are kept in {kept_in}."
+        yield f"The previous log and snapshot are kept in {result.kept_in}."

@@ -7,9 +7,9 @@ import shutil
 import sys
 from contextlib import redirect_stdout
 from pathlib import Path
-from typing import Any
 
 import click
+import msgspec
 
 from raftctl.commands.store import download
 from raftctl.output import table
@@ -17,12 +17,11 @@ from raftctl.output.command_session import CommandSession
 from raftctl.output.progress import Bar
 from raftctl.output.table import Cell, Column
 from raftctl.parsing.options import Group, pass_session
-from raftd.client.errors import CallError
-from raftd.client.protocol import INVALID_PARAMETER, KV, SNAPSHOTS
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.base.text import clean
+from raftd.ha.cluster import snapshot_calls
 from raftd.storage import backup
 from raftd.storage.backup import InvalidBackup
 
@@ -55,61 +54,43 @@ def take(session: CommandSession) -> None:
     The node also takes a snapshot automatically whenever its log has grown enough. Taking a
     snapshot does not block writes. If the node cannot store a snapshot, the command fails.
     """
-    answer, _ = _take(session, _TAKE_WAIT_S)
-    why_not_stored = answer.get("why_not_stored")
+    answer = _take(session, _TAKE_WAIT_S).snapshot
+    why_not_stored = answer.why_not_stored
     if why_not_stored is not None:
         refuse(
             f"cannot take a snapshot: {clean(why_not_stored)}. Do not stop the node. Save a backup"
             " with `raftctl snapshot save FILE`, and then run `raftctl doctor`"
         )
     if session.json:
-        session.printer.json({"snapshot": answer})
+        session.printer.json({"snapshot": msgspec.to_builtins(answer)})
         return
-    size = formats.size(answer["size"])
-    session.printer.lines([f"snapshot up to entry {answer['last_included_index']}, {size}"])
+    size = formats.size(answer.size)
+    session.printer.lines([f"snapshot up to entry {answer.last_included_index}, {size}"])
 
 
-def _take(session: CommandSession, wait_s: float) -> tuple[dict[str, Any], str | None]:
-    """Take a snapshot. Returns its description, and why it may be stale (None if it is current)."""
+def _take(session: CommandSession, wait_s: float) -> snapshot_calls.Taken:
     session.timeout = session.timeout or 3600.0
-    wait = {"timeout_ms": max(1, int(min(wait_s, session.timeout / 2) * 1000))}
-    try:
-        answer = session.call(f"{SNAPSHOTS}.Take", wait, changes=True)
-    except Failure as failure:
-        error = failure.__cause__
-        if not (isinstance(error, CallError) and error.name == INVALID_PARAMETER):
-            raise
-    else:
-        return answer["snapshot"], answer["stale_reason"]
-    # A daemon before 0.4.0 does not catch up in Take, but a linearizable read has that effect.
-    stale_reason = None
-    try:
-        session.call(f"{KV}.Range", {"limit": 1, **wait})
-    except Failure as failure:
-        if not isinstance(failure.__cause__, CallError):
-            raise
-        stale_reason = str(failure)
-    return session.call(f"{SNAPSHOTS}.Take", changes=True)["snapshot"], stale_reason
+    return session.do(snapshot_calls.take(min(wait_s, session.timeout / 2)))
 
 
 @snapshot.command("list", examples="raftctl snapshot list")
 @pass_session
 def list_snapshots(session: CommandSession) -> None:
     """List the snapshots stored on this node."""
-    found = session.call(f"{SNAPSHOTS}.List")["snapshots"]
+    found = session.do(snapshot_calls.stored())
     if session.json:
-        session.printer.json({"snapshots": found})
+        session.printer.json({"snapshots": msgspec.to_builtins(found)})
         return
     if not found:
         session.printer.lines(["no snapshot yet: the log still contains all entries"])
         return
     rows = [
         [
-            Cell(each["node"]),
-            Cell(f"up to {each['last_included_index']}"),
-            Cell(str(each["last_included_term"])),
-            Cell(formats.size(each["size"])),
-            Cell(each["sha256"][:16]),
+            Cell(each.node),
+            Cell(f"up to {each.last_included_index}"),
+            Cell(str(each.last_included_term)),
+            Cell(formats.size(each.size)),
+            Cell(each.sha256[:16]),
         ]
         for each in found
     ]
@@ -143,7 +124,7 @@ def save(session: CommandSession, file: str, may_be_stale: bool, newest: bool) -
     if newest:
         stale_reason: str | None = "--newest omits the writes since the last snapshot"
     else:
-        _, stale_reason = _take(session, _SAVE_WAIT_S)
+        stale_reason = _take(session, _SAVE_WAIT_S).stale_reason
     about = download.fetch(session, path, None, is_stale=stale_reason is not None)
     warning = f"the backup may be stale (it may lack acknowledged writes): {stale_reason}"
     is_accepted = may_be_stale or newest

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import sqlite3
 import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -16,11 +16,9 @@ from raftctl.output.command_session import CommandSession
 from raftctl.output.listing import show
 from raftctl.parsing import arguments
 from raftctl.parsing.options import Command, pass_session
+from raftd.client import calls
+from raftd.client.values import Item
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster import encoding
-
-if TYPE_CHECKING:
-    from raftd.ha.cluster.responses import Item
 
 _PAGE = 1000
 _EXAMPLES = """
@@ -72,8 +70,6 @@ def state(
 
 def _pages(path: Path, prefix: bytes) -> Iterator[list[Item]]:
     """Yield the items in key order, one page at a time."""
-    import sqlite3  # noqa: PLC0415 - costs more than the rest of the command
-
     uri = f"{path.absolute().as_uri()}?mode=ro&immutable=1"
     try:
         with closing(sqlite3.connect(uri, uri=True)) as connection:
@@ -85,15 +81,7 @@ def _pages(path: Path, prefix: bytes) -> Iterator[list[Item]]:
             )
             while page := found.fetchmany(_PAGE):
                 yield [
-                    {
-                        "key": encoding.wire(key),
-                        "value": encoding.wire(value),
-                        "created": created,
-                        "modified": modified,
-                        "version": version,
-                        "lease": lease or None,
-                        "revision": modified,
-                    }
+                    Item(calls.text(key), value, created, modified, version, lease or None)
                     for key, value, created, modified, version, lease in page
                 ]
     except sqlite3.Error as error:

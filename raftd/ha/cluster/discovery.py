@@ -47,8 +47,7 @@ def choose(node: str | None, socket: str | None, roots: Sequence[str] = ()) -> s
 
 def is_fresh() -> bool:
     """Return whether the host has only the package's trial configuration, and has never used it."""
-    import hashlib  # noqa: PLC0415 - only if no node responds
-    from pathlib import Path  # noqa: PLC0415
+    # Every command loads this module, and these two would add 8 ms to each.
 
     try:
         (file,) = Path(CONFIGURATIONS).glob("*.toml")
@@ -64,7 +63,7 @@ def is_fresh() -> bool:
 def has_only_key(directory: str) -> bool:
     """Return whether a data directory has only what `raftd join` writes before the node's first
     start, even if the token is refused. Raises OSError."""
-    names = set(os.listdir(directory))  # noqa: PTH208 - pathlib is slow to import
+    names = set(os.listdir(directory))  # noqa: PTH208 - see is_fresh
     return names - {"lock"} == {"keys"}
 
 

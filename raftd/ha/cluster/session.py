@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from typing import Any, TypeVar
 
 from raftd.client.blocking import BlockingConnection
-from raftd.client.calls import Call
-from raftd.client.errors import CallError, NoAnswer
-from raftd.client.protocol import KV, NODE, daemon_timeout_ms
-from raftd.ha.base.failure import Failure
-from raftd.ha.cluster import call_errors, discovery
+from raftd.client.call import Call
+from raftd.client.errors import CallError
+from raftd.client.protocol import daemon_timeout_ms
+from raftd.client.refusals import explain
+from raftd.ha.cluster import discovery
+from raftd.ha.cluster.call_errors import as_failure
 
 T = TypeVar("T")
 
 DEFAULT_TIMEOUT = 5.0
-_PEER_TIMEOUT_MS = 1000
-"""How long the node waits for the other members. A member that takes longer counts as down."""
 
 
 class Session:
@@ -42,42 +41,23 @@ class Session:
         return daemon_timeout_ms(self.seconds)
 
     def do(self, call: Call[T]) -> T:
-        """Make a typed call, and return its result."""
-        try:
-            reply = self.call(call.method, call.within(self.seconds), changes=call.changes)
-        except Failure as failure:
-            cause = failure.__cause__
-            if isinstance(cause, CallError) and cause.name == f"{KV}.NotFound":
-                return call.refused(cause)
-            raise
-        with call_errors.checked_reply():
+        """Make a call once, and return its result."""
+        with as_failure(changes=call.changes):
+            try:
+                reply = self._connected().call(call.method, call.within(self.seconds))
+            except CallError as error:
+                return call.refused(_for_call(call, error))
+        with as_failure():
             return call.answer(reply)
 
-    def call(
-        self, method: str, parameters: Mapping[str, Any] | None = None, *, changes: bool = False
-    ) -> dict[str, Any]:
-        """Return the reply to one call.
-
-        Set `changes` if the call modifies state: a missing reply then means an unknown outcome."""
-        connection = self._connected()
-        try:
-            return connection.call(method, parameters)
-        except CallError as error:
-            raise call_errors.of_call_error(error, method, changes=changes) from error
-        except NoAnswer as error:
-            raise call_errors.of_no_answer(error, changes=changes) from error
-
-    def stream(
-        self, method: str, parameters: Mapping[str, Any] | None = None
-    ) -> Iterator[dict[str, Any]]:
-        """Yield the replies to one call. There is no time limit for each of them."""
-        connection = self._connected()
-        try:
-            yield from connection.stream(method, parameters)
-        except CallError as error:
-            raise call_errors.of_call_error(error, method, changes=False) from error
-        except NoAnswer as error:
-            raise call_errors.of_no_answer(error, changes=False) from error
+    def stream(self, call: Call[T]) -> Iterator[T]:
+        """Yield the results of a call with several replies, and wait indefinitely for each."""
+        with as_failure():
+            try:
+                for reply in self._connected().stream(call.method, call.parameters):
+                    yield call.answer(reply)
+            except CallError as error:
+                raise explain(_for_call(call, error), call.method) from None
 
     def close(self) -> None:
         """Close the connection. The next call reconnects."""
@@ -88,16 +68,13 @@ class Session:
     def _connected(self) -> BlockingConnection:
         if self._connection is None:
             path = discovery.find(self.node, self.socket)
-            try:
-                self._connection = BlockingConnection(path, self.seconds)
-            except NoAnswer as error:
-                raise call_errors.of_no_answer(error, changes=False) from error
+            self._connection = BlockingConnection(path, self.seconds)
         return self._connection
 
 
-def fetch_status(session: Session) -> dict[str, Any]:
-    """Return the cluster status exactly as the node reports it."""
-    timeout_ms = min(session.timeout_ms, _PEER_TIMEOUT_MS)
-    status = session.call(f"{NODE}.GetStatus", {"timeout_ms": timeout_ms})["status"]
-    assert isinstance(status, dict)
-    return status
+def _for_call(call: Call[Any], error: CallError) -> CallError:
+    """Report an unknown outcome as a missing quorum if the call changes nothing."""
+    interface, _, name = error.name.rpartition(".")
+    if name == "OutcomeUnknown" and not call.changes:
+        return CallError(f"{interface}.NoQuorum", error.parameters)
+    return error

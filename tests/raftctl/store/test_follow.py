@@ -6,11 +6,13 @@ import json
 from collections.abc import Callable
 from typing import Any
 
+import msgspec
 import pytest
 
 from raftctl.output.live_log import LiveLog
 from raftctl.output.log_view import EntryLines
 from raftctl.output.printer import Printer
+from raftd.reports import LogEntry
 from tests.raftctl.conftest import Raftctl
 from tests.raftctl.screen import Screen
 from tests.support import canned
@@ -64,12 +66,16 @@ def _entries(*states: str, first: int = 1, term: int = 7) -> list[Any]:
     ]
 
 
+def _show(live: LiveLog, entries: list[Any]) -> None:
+    live.show(msgspec.convert(entries, list[LogEntry]))
+
+
 def test_each_entry_keeps_its_line(screen: Screen, live: LiveLog) -> None:
-    live.show(_entries("●", "○", "○"))
+    _show(live, _entries("●", "○", "○"))
     assert _marks(screen) == ["●1/7", "○2/7", "○3/7"]
-    live.show(_entries("◐", "◐", "○", first=2))
+    _show(live, _entries("◐", "◐", "○", first=2))
     assert _marks(screen) == ["●1/7", "◐2/7", "◐3/7", "○4/7"]
-    live.show(_entries("●", "●", "●", first=2))
+    _show(live, _entries("●", "●", "●", first=2))
     assert _marks(screen) == ["●1/7", "●2/7", "●3/7", "●4/7"]
     assert screen.lines[0] == "2025-11-23 (UTC)"
     assert screen.lines[-1] == "", "the cursor stands below"
@@ -78,60 +84,60 @@ def test_each_entry_keeps_its_line(screen: Screen, live: LiveLog) -> None:
 def test_truncated_entries_are_struck_out_and_their_index_comes_again(
     screen: Screen, live: LiveLog
 ) -> None:
-    live.show(_entries("●", "○", "○"))
-    live.show(_entries("✗", "✗", first=2))
-    live.show(_entries("○", first=2, term=8))
-    live.show(_entries("●", first=2, term=8))
+    _show(live, _entries("●", "○", "○"))
+    _show(live, _entries("✗", "✗", first=2))
+    _show(live, _entries("○", first=2, term=8))
+    _show(live, _entries("●", first=2, term=8))
     assert _marks(screen) == ["●1/7", "~✗2/7", "~✗3/7", "●2/8"]
 
 
 def test_unchanged_entries_are_not_drawn_again(screen: Screen, live: LiveLog) -> None:
-    live.show(_entries("●"))
+    _show(live, _entries("●"))
     before = list(screen.lines)
-    live.show(_entries("●"))
+    _show(live, _entries("●"))
     assert screen.lines == before
 
 
 def test_entries_that_have_scrolled_away_are_printed_again_when_they_are_final(
     screen: Screen, live: LiveLog
 ) -> None:
-    live.show(_entries(*"○" * 20))
+    _show(live, _entries(*"○" * 20))
     assert _marks(screen) == [f"○{index}/7" for index in range(14, 21)]
-    live.show(_entries("◐"))
+    _show(live, _entries("◐"))
     assert _marks(screen) == [f"○{index}/7" for index in range(14, 21)]
-    live.show(_entries("●"))
+    _show(live, _entries("●"))
     assert _marks(screen)[-2:] == ["○20/7", "●1/7"]
-    live.show(_entries("✗", first=2))
+    _show(live, _entries("✗", first=2))
     assert _marks(screen)[-2:] == ["●1/7", "~✗2/7"]
 
 
 def test_the_uppermost_line_can_still_be_redrawn(screen: Screen, live: LiveLog) -> None:
-    live.show(_entries(*"○" * 20))
-    live.show(_entries("●", first=14))
+    _show(live, _entries(*"○" * 20))
+    _show(live, _entries("●", first=14))
     assert _marks(screen)[0] == "●14/7"
     assert len(_marks(screen)) == 7
-    live.show(_entries("●", first=13))
+    _show(live, _entries("●", first=13))
     assert _marks(screen)[-1] == "●13/7"
 
 
 def test_lines_from_before_a_resize_are_not_redrawn(screen: Screen, live: LiveLog) -> None:
-    live.show(_entries("○", "○"))
+    _show(live, _entries("○", "○"))
     screen.columns, screen.rows = 60, 5
-    live.show(_entries("●", "○"))
+    _show(live, _entries("●", "○"))
     assert _marks(screen) == ["○1/7", "○2/7", "●1/7"]
-    live.show(_entries("○", first=3))
-    live.show(_entries("●", first=3))
+    _show(live, _entries("○", first=3))
+    _show(live, _entries("●", first=3))
     assert _marks(screen)[-1] == "●3/7"
 
 
 def test_lines_never_wrap(screen: Screen, live: LiveLog) -> None:
-    live.show([entry(1, what="世界" * 80), entry(10**12, what="x" * 200, node="n" * 63)])
+    _show(live, [entry(1, what="世界" * 80), entry(10**12, what="x" * 200, node="n" * 63)])
     assert all(len(line) < 80 for line in screen.lines)
 
 
 def test_a_new_day_has_its_date(screen: Screen, live: LiveLog) -> None:
-    live.show([entry(1), entry(2, time_ms=canned.LEADER_SINCE_MS + 86_400_000)])
-    live.show([entry(1, state="committed")])
+    _show(live, [entry(1), entry(2, time_ms=canned.LEADER_SINCE_MS + 86_400_000)])
+    _show(live, [entry(1, state="committed")])
     assert [line[:10].strip() for line in screen.lines] == [
         "2025-11-23",
         "◐     1",

@@ -98,7 +98,7 @@ def test_get_prints_the_bytes_as_they_are(daemon: FakeDaemon, raftctl: Raftctl) 
     assert raftctl("kv", "get", "k", "--raw", terminal=True).out == _ALL_BYTES
     daemon.answers["Get"] = {"item": canned.item(b"k", b"line\n")}
     assert raftctl("kv", "get", "k", terminal=True).out == b"line\n", "it ends already"
-    asked = {"key": base64(b"k"), "stale": False, "timeout_ms": 4500}
+    asked = {"key": base64(b"k"), "timeout_ms": 4500}
     assert daemon.asked("Get") == [asked] * 4
     raftctl("kv", "get", "k", "--stale")
     assert daemon.asked("Get")[-1] == asked | {"stale": True}
@@ -106,7 +106,7 @@ def test_get_prints_the_bytes_as_they_are(daemon: FakeDaemon, raftctl: Raftctl) 
 
 def test_a_table_in_a_pipe_has_one_line_for_each_row(daemon, raftctl):
     items = [canned.item(b"a", b"x" * 200), canned.item(b"b\nc", b"y\nz")]
-    daemon.answers["Range"] = {"items": items, "more": False}
+    daemon.answers["Range"] = {"items": items, "more": False, "revision": 42}
     rows = [line.split() for line in raftctl("kv", "range").text.splitlines()[1:]]
     assert rows == [["42", "a", "x" * 200], ["42", "b\\x0ac", "y\\x0az"]]
     assert raftctl("members", columns=20).text == raftctl("members", columns=200).text
@@ -142,7 +142,7 @@ def test_delete_with_a_prefix(daemon: FakeDaemon, raftctl: Raftctl) -> None:
         (operation,) = asked["then"]
         assert operation.items() >= {"delete": base64(b"k/"), "prefix": True}.items()
         if "limit" not in operation and left[0] > 10_000:
-            return Error("io.raftd.KV.Refused", {"reason": "too many keys"})
+            return Error("io.raftd.KV.Refused", {"reason": "too many", "code": "too-many-keys"})
         count = min(left[0], 10_000)
         left[0] -= count
         results = [{"items": [], "more": False, "deleted": count}]
@@ -196,7 +196,7 @@ def test_range_turns_pages_until_the_end_or_the_limit(daemon: FakeDaemon, raftct
 
 def test_a_range_without_progress_ends_with_an_error(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     for items in ([], [canned.item(b"a", b"")]):
-        daemon.answers["Range"] = {"items": items, "more": True}
+        daemon.answers["Range"] = {"items": items, "more": True, "revision": 42}
         result = raftctl("kv", "range")
         assert result.code == 1
         assert "reported more keys but did not return them" in result.err
@@ -211,7 +211,7 @@ def test_range_on_a_terminal_is_a_table(
         canned.item("app/名前".encode(), ("東京" * 40).encode(), 9),
         canned.item(b"app/text", b"word " * 40, 10),
     ]
-    daemon.answers["Range"] = {"items": items, "more": False}
+    daemon.answers["Range"] = {"items": items, "more": False, "revision": 42}
     golden.check(
         "kv_range",
         raftctl("kv", "range", "app/", terminal=True)
@@ -222,7 +222,7 @@ def test_range_on_a_terminal_is_a_table(
 
 
 def test_an_empty_range_exits_with_status_0(daemon: FakeDaemon, raftctl: Raftctl) -> None:
-    daemon.answers["Range"] = {"items": [], "more": False}
+    daemon.answers["Range"] = {"items": [], "more": False, "revision": 42}
     result = raftctl("kv", "range", "nothing/")
     assert (result.code, result.out, result.err) == (0, b"", "")
 
@@ -245,7 +245,7 @@ def test_cas_is_a_transaction(
     compare, change = asked
     assert daemon.asked("Txn") == [
         {
-            "compare": [{"key": "aw=="} | compare],
+            "compare": [{"key": "aw==", "is": "="} | compare],
             "then": [change],
             "otherwise": [{"get": "aw=="}],
             "timeout_ms": 4500,
@@ -370,7 +370,7 @@ def test_a_lease_without_a_key_is_revoked(daemon: FakeDaemon, raftctl: Raftctl) 
     ("error", "code", "sentence"),
     [
         ("NoQuorum", 4, "no quorum: because; run `raftctl status` to check the members"),
-        ("OutcomeUnknown", 4, "no quorum: because"),
+        ("OutcomeUnknown", 4, "no quorum: because; run `raftctl status` to check the members"),
         ("Refused", 6, "refused: because"),
     ],
 )
@@ -386,7 +386,7 @@ def test_without_a_lease_no_key_is_put(
 def test_leases_are_shown_if_there_are_some(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     a, b, c, d = (canned.item(key, b"1") for key in (b"a", b"b", b"c", b"d"))
     pages = [[a], [b | {"lease": 41}, c], [d]]
-    answers = iter({"items": page, "more": page != pages[-1]} for page in pages)
+    answers = iter({"items": page, "more": page != pages[-1], "revision": 42} for page in pages)
     daemon.answers["Range"] = lambda _: next(answers)
     assert raftctl("kv", "range").text == (
         "REVISION  KEY  VALUE\n"

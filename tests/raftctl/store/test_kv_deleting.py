@@ -24,7 +24,7 @@ def test_a_lock_is_broken_only_by_force(raftctl, fake_node, tmp_path, words):
     file.write_text(json.dumps({"otherwise": [{"txn": {"then": [{"delete": "backup/2a"}]}}]}))
     words = ["kv", *(str(file) if word == "FILE" else word for word in words)]
     item = canned.item(b"backup/2a", b"") | {"lease": 42}
-    fake_node.answers["Range"] = {"items": [item], "more": False}
+    fake_node.answers["Range"] = {"items": [item], "more": False, "revision": 42}
     fake_node.answers["Locks"] = {"claims": [{"lock": canned.base64(b"backup"), "lease": 42}]}
     fake_node.answers["Txn"] = {"succeeded": True, "revision": 44, "failed": [], "results": []}
 

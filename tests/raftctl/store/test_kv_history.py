@@ -55,7 +55,7 @@ def test_the_history_of_a_key_or_prefix_is_a_table(
     daemon: FakeDaemon, raftctl: Raftctl, golden: Golden
 ) -> None:
     golden.check("kv_history", raftctl("kv", "history", "app/mode").text, columns=110)
-    asked = {"key": K, "prefix": False, "limit": 20, "timeout_ms": 4500}
+    asked = {"key": K, "limit": 20, "timeout_ms": 4500}
     assert daemon.asked("History") == [asked]
     for words, key in ((("app/",), b"app/"), (("app", "--prefix"), b"app")):
         assert raftctl("kv", "history", *words, "-n", "5").code == 0
@@ -149,8 +149,9 @@ def test_revert_writes_the_earlier_value_unless_the_key_has_changed(
     assert (result.code, result.text) == (0, "revision 44 (reverted)\n")
     assert daemon.asked("Txn") == [
         {
-            "compare": [{"key": K, "modified": 15}],
+            "compare": [{"key": K, "is": "=", "modified": 15}],
             "then": [{"put": K, "value": base64(VALUES[7])}],
+            "otherwise": [],
             "timeout_ms": 4500,
         }
     ]
@@ -180,7 +181,7 @@ def test_revert_to_the_present_changes_nothing(daemon: FakeDaemon, raftctl: Raft
         ),
         (
             TRIMMED,
-            "the history before revision 5 has been trimmed (history limits or low disk space)",
+            "the history before revision 5 was trimmed (history limits or low disk space)",
         ),
     ],
 )

@@ -24,11 +24,11 @@ def refused(*failed: int, results: Any = ()) -> dict[str, Any]:
 @pytest.mark.parametrize(
     ("words", "asked"),
     [
-        (("--if-value", "k", "v"), {"compare": [{"key": K, "value": V}]}),
-        (("--if-revision", "k", "7"), {"compare": [{"key": K, "modified": 7}]}),
-        (("--if-absent", "k"), {"compare": [{"key": K, "absent": True}]}),
+        (("--if-value", "k", "v"), {"compare": [{"key": K, "is": "=", "value": V}]}),
+        (("--if-revision", "k", "7"), {"compare": [{"key": K, "is": "=", "modified": 7}]}),
+        (("--if-absent", "k"), {"compare": [{"key": K, "is": "=", "absent": True}]}),
         (("--if-exists", "k"), {"compare": [{"key": K, "is": ">", "version": 0}]}),
-        (("--if-held", "k", "7"), {"compare": [{"key": K, "held": 7}]}),
+        (("--if-held", "k", "7"), {"compare": [{"key": K, "is": "=", "held": 7}]}),
         (
             ("--delete", "k", "--put", "k", "v", "--put", "v", "k", "--get", "k"),
             {"then": [{"get": K}, {"put": K, "value": V}, {"put": V, "value": K}, {"delete": K}]},
@@ -59,12 +59,15 @@ def test_a_file_has_text_and_the_socket_base64(
     assert raftctl("kv", "txn", str(tmp_path / "file")).code == 0
     assert raftctl("kv", "txn", "-", stdin=json.dumps(given).encode()).code == 0
     expected = {
+        "compare": [],
+        "otherwise": [],
         "then": [
             {"put": K, "value": V, "lease": 7},
             {
                 "txn": {
                     "compare": [{"key": K, "is": "!=", "value": V}],
                     "then": [{"delete": K}],
+                    "otherwise": [],
                 }
             },
         ],
@@ -74,6 +77,22 @@ def test_a_file_has_text_and_the_socket_base64(
     raw = json.dumps({"then": [{"get": K}]}).encode()
     assert raftctl("kv", "txn", "--base64", "-", stdin=raw).code == 0
     assert daemon.asked("Txn")[-1]["then"] == [{"get": K}]
+
+
+def test_a_file_can_compare_the_lease_of_a_key(fake_node, raftctl) -> None:
+    fake_node.answers["Txn"] = refused(0)
+    result = raftctl("kv", "txn", "-", stdin=b'{"compare": [{"key": "k", "is": ">", "lease": 0}]}')
+    assert result.err == 'raftctl: compare failed: the lease of "k" is not > 0\n'
+    assert fake_node.asked("Txn")[0]["compare"] == [{"key": K, "is": ">", "lease": 0}]
+
+
+def test_a_file_that_is_nested_too_deeply_is_a_usage_error(fake_node, raftctl) -> None:
+    given: dict[str, Any] = {"then": [{"delete": "k"}]}
+    for _ in range(20):
+        given = {"then": [{"txn": given}]}
+    result = raftctl("kv", "txn", "-", stdin=json.dumps(given).encode())
+    assert (result.code, fake_node.calls) == (2, [])
+    assert "at most 8 transactions" in result.err
 
 
 def test_what_was_read_is_shown(daemon: FakeDaemon, raftctl: Raftctl) -> None:

@@ -126,7 +126,7 @@ def test_a_key_is_put_only_if_the_lock_is_held(
     assert done.text + done.err == said
     assert done.code == (0 if succeeded else ExitCode.COMPARE_FAILED)
     (asked,) = daemon.asked("Txn")
-    assert asked["compare"] == [{"key": base64("l"), "held": 42}]
+    assert asked["compare"] == [{"key": base64("l"), "is": "=", "held": 42}]
     assert asked["then"][1] == {"put": base64("k"), "value": base64("v")}
 
 

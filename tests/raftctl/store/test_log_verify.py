@@ -60,13 +60,6 @@ def test_progress_is_not_part_of_the_output(daemon, raftctl) -> None:
     assert json.loads(outcome.text) == canned.verification()["verification"]
 
 
-def test_an_older_node_cannot_verify(fake_node, raftctl) -> None:
-    del fake_node.answers["VerifyLog"]
-    outcome = raftctl("log", "verify")
-    assert outcome.code == 1
-    assert "older than" in outcome.err
-
-
 @pytest.mark.parametrize(
     ("code", "changes", "words"),
     [

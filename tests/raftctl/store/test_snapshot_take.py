@@ -2,7 +2,9 @@
 
 import pytest
 
-SNAPSHOT = {"last_included_index": 40, "size": 2048}
+from raftd.storage.backup import Backup
+
+SNAPSHOT = Backup("0" * 32, 40, 4, {}, "node1", "0.8.0", 0, 2048, "0" * 64)._asdict()
 
 
 def test_a_stored_snapshot_is_described(fake_node, raftctl):

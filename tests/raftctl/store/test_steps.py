@@ -12,7 +12,7 @@ from tests.support.fake_daemon import Error
 def test_a_partial_delete_does_not_say_that_nothing_was_changed(daemon, raftctl):
     def step(_):
         if len(daemon.asked("Txn")) == 1:
-            return Error("io.raftd.KV.Refused", {"reason": "too many keys"})
+            return Error("io.raftd.KV.Refused", {"reason": "too many", "code": "too-many-keys"})
         if len(daemon.asked("Txn")) > 2:
             return Error("io.raftd.KV.NoQuorum", {"reason": "no leader"})
         results = [{"items": [], "more": False, "deleted": 10_000}]

@@ -3,6 +3,7 @@
 import pytest
 
 from raftctl.parsing import txn_file
+from raftd.client.values import Compare, Txn
 from raftd.varlink.handlers import txn
 
 
@@ -43,7 +44,7 @@ def test_null_and_false_are_no_fields_but_0_is(tmp_path, code):
     )
     (tmp_path / "file").write_text(text, code)
     found = txn_file.read(str(tmp_path / "file"), base64=False)
-    assert found == {"compare": [{"key": "aw==", "version": 0}]}
+    assert found == Txn([Compare(b"k", version=0)])
 
 
 def test_a_file_may_have_all_fields_that_the_daemon_takes():

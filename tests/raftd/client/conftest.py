@@ -15,6 +15,7 @@ from anyio.from_thread import BlockingPortal, start_blocking_portal
 from raftd.client import AsyncClient, AsyncLease, AsyncSession, Client, leases
 from tests.raftd.client.leasing import clock
 from tests.raftd.varlink.conftest import live_path, node
+from tests.support import canned
 from tests.support.fake_daemon import FakeDaemon
 
 __all__ = ["clock", "live_path", "node"]
@@ -92,7 +93,7 @@ def make_client(request: pytest.FixtureRequest) -> Iterator[MakeClient]:
 
 @pytest.fixture
 def daemon(tmp_path: Path) -> Iterator[FakeDaemon]:
-    with FakeDaemon(tmp_path / "raftd.sock", {}) as fake:
+    with FakeDaemon(tmp_path / "raftd.sock", {"GetVersion": canned.version()}) as fake:
         yield fake
 
 

@@ -12,6 +12,7 @@ import pytest
 from raftd import client as library
 from raftd import errors
 from raftd.client import Client, Compare, Delete, Get, Item, Put, Txn
+from raftd.client.refusals import Unsupported
 from tests.raftd.client.answers import base64, event, item, keys
 from tests.raftd.client.conftest import MakeClient
 from tests.support.fake_daemon import SILENCE, Error, FakeDaemon, Raw
@@ -147,7 +148,10 @@ def test_a_comparison_compares_one_thing() -> None:
             "io.raftd.KV.OutcomeUnknown",
             {"reason": "contact was lost"},
             errors.OutcomeUnknown,
-            "contact was lost; the write may still take effect: read the key before you try again",
+            (
+                "outcome unknown: contact was lost; the change may still take effect:"
+                " check before retrying"
+            ),
         ),
         (
             "io.raftd.KV.Busy",
@@ -161,7 +165,7 @@ def test_a_comparison_compares_one_thing() -> None:
             "io.raftd.KV.TooLarge",
             {"size": 7, "limit": 6},
             errors.TooLarge,
-            "the command has 7 bytes; the limit is 6 (entry_bytes)",
+            "too large: 7 bytes exceeds the limit of 6 (limits.entry_bytes)",
         ),
         (
             "io.raftd.KV.Trimmed",
@@ -172,7 +176,7 @@ def test_a_comparison_compares_one_thing() -> None:
         (
             "org.varlink.service.MethodNotFound",
             {},
-            errors.Refused,
+            Unsupported,
             "the daemon does not support io.raftd.KV.Put: upgrade and restart it",
         ),
         (
@@ -227,7 +231,7 @@ def test_a_timeout_fails_a_read_and_leaves_the_outcome_of_a_write_unknown(
     daemon.answers.update(Get=SILENCE, Put=SILENCE)
     with pytest.raises(library.TimedOut, match=r"within 0\.05 s"):
         client.get("k", timeout=0.05)
-    with pytest.raises(library.OutcomeUnknown, match="read the key before you try again"):
+    with pytest.raises(library.OutcomeUnknown, match="check before retrying"):
         client.put("k", "v", timeout=0.5)
 
 

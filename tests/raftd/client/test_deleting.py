@@ -7,16 +7,14 @@ from raftd.scheduler.future import Future
 from raftd.state_machine.kv import transactions
 
 
-@pytest.mark.parametrize("level", [1, 2])
-def test_a_large_prefix_is_deleted(make_client, live_path, node, monkeypatch, level):
-    node.feature_level = level
+def test_a_large_prefix_is_deleted(make_client, live_path, node, monkeypatch):
     with make_client(live_path) as client:
         client.txn([], [Put(f"p/{n}", "") for n in range(25)] + [Put("q", "")])
         monkeypatch.setattr(transactions, "MAX_CHANGES", 10)
         monkeypatch.setattr(deleting, "BATCH_SIZE", 4)
         with pytest.raises(Refused) as raised:
             client.txn([], [Delete("p/", prefix=True)])
-        assert raised.value.code == ("too-many-keys" if level == 2 else "refused")
+        assert raised.value.code == "too-many-keys"
         assert client.delete("p/", prefix=True).deleted == 25
     assert [*node.items] == [b"q"]
 

@@ -7,15 +7,9 @@ from raftd.client import Invalid, Put, TooLarge, Txn, calls, limits, lock_keys
 from raftd.client.errors import CallError
 from raftd.client.protocol import INVALID_PARAMETER, PROTOCOL_ERROR
 from raftd.client.refusals import explain
-from raftd.config.settings import LIMITS
-from raftd.ha.cluster import call_errors
+from raftd.config.config import TABLES
 from raftd.state_machine.kv import commands, transactions
 from raftd.varlink.handlers import node
-
-
-def messages(error, method):
-    """Return what the Python client and raftctl report."""
-    return str(explain(error, method)), str(call_errors.of_call_error(error, method, changes=True))
 
 
 def test_the_client_states_the_limits_of_the_node():
@@ -25,9 +19,9 @@ def test_the_client_states_the_limits_of_the_node():
     assert limits.MAX_REASON == commands.MAX_REASON
     assert limits.MAX_LOG_ENTRIES == node.MAX_COUNT
     assert limits.TOO_DEEP == transactions.TOO_DEEP
-    assert LIMITS["entry_bytes"](limits.MAX_ENTRY_BYTES) == limits.MAX_ENTRY_BYTES
+    assert TABLES["limits"]["entry_bytes"].check(limits.MAX_ENTRY_BYTES) == limits.MAX_ENTRY_BYTES
     with pytest.raises(ValueError, match="32"):
-        LIMITS["entry_bytes"](limits.MAX_ENTRY_BYTES + 1)
+        TABLES["limits"]["entry_bytes"].check(limits.MAX_ENTRY_BYTES + 1)
 
 
 @pytest.mark.parametrize(
@@ -43,15 +37,13 @@ def test_the_client_states_the_limits_of_the_node():
 )
 def test_a_rejected_parameter_is_reported_with_its_limit(method, parameter, limit):
     error = CallError(INVALID_PARAMETER, {"parameter": parameter})
-    for message in messages(error, f"io.raftd.{method}"):
-        assert limit in message
+    assert limit in str(explain(error, f"io.raftd.{method}"))
 
 
 def test_an_oversized_call_is_reported_with_the_limit_of_a_write():
     error = CallError(PROTOCOL_ERROR, {"reason": "", "size": 5 << 20, "entry_bytes": 4096})
-    for message in messages(error, "io.raftd.KV.Put"):
-        assert message.endswith("4096 bytes (limits.entry_bytes)")
     failure = explain(error, "io.raftd.KV.Put")
+    assert str(failure).endswith("4096 bytes (limits.entry_bytes)")
     assert isinstance(failure, TooLarge)
     assert failure.limit == 4096
 

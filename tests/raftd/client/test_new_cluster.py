@@ -15,11 +15,11 @@ from raftd.client.origin import VERSION
 from raftd.client.position import Position
 from tests.raftd.client.answers import change, event, item, keys
 from tests.raftd.client.outages import OUTAGES, World
+from tests.support import canned
 from tests.support.fake_daemon import SILENCE, Error, FakeDaemon, Raw, Stream
-from tests.support.waiting import PATIENCE_S, wait_until
+from tests.support.waiting import PATIENCE_S
 
 SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 4))]
-OLD_VERSION = {"version": "0.6.0", "node": "node1"}
 BUSY = Error("io.raftd.Node.TooManyConnections", {"limit": 1})
 
 
@@ -88,37 +88,19 @@ async def test_a_session_does_not_take_over_a_lease_of_the_new_cluster(tmp_path,
             await new.wait(1)
 
 
-def test_a_session_survives_a_downgrade_of_its_node(daemon) -> None:
-    state = {"lease": 7, "ttl_ms": 60_000, "until_ms": round(leases.boot_time() + 600) * 1000}
-    rejected = Error("org.varlink.service.InvalidParameter", {"parameter": "node_id"})
-    answers = iter(
-        [Stream([state | {"node_id": "1"}, state], ends=True), rejected, Stream([state])]
-    )
-    daemon.answers["Session"] = lambda _: next(answers)
-    with Client(daemon.path) as client, client.session() as session:
-        wait_until(lambda: session.check() or len(daemon.asked("Session")) == 3, "it is resumed")
-    assert daemon.asked("Session")[1:] == [{"resume": 7, "node_id": "1"}, {"resume": 7}]
-
-
-def serve_in_turn(daemon: FakeDaemon, nodes: list[tuple[str | None, str | None]]) -> None:
-    """Let each (cluster ID, node ID) serve one change. Without a node ID, it is an older node."""
+def serve_in_turn(daemon: FakeDaemon, nodes: list[tuple[str, str]]) -> None:
+    """Let each (cluster ID, node ID) serve one change."""
 
     def version(_):
         cluster_id, node_id = nodes[0]
-        return OLD_VERSION | ({"cluster_id": cluster_id, "node_id": node_id} if node_id else {})
-
-    def status(_):
-        cluster_id, _ = nodes[0]
-        if cluster_id is None:
-            return Error("io.raftd.Node.Refused", {"reason": "unexpected failure"})
-        return {"status": {"cluster_id": cluster_id}}
+        return {"cluster_id": cluster_id, "node_id": node_id}
 
     def watch(call):
         nodes.pop(0)
         revision = call["after"] + 1
         return Stream([change(revision, event(revision, "k"))], ends=True)
 
-    daemon.answers.update(GetVersion=version, GetStatus=status, Watch=watch)
+    daemon.answers.update(GetVersion=version, Watch=watch)
     daemon.answers["Range"] = keys(3, item("k"))
 
 
@@ -127,13 +109,7 @@ def serve_in_turn(daemon: FakeDaemon, nodes: list[tuple[str | None, str | None]]
     [
         pytest.param([("a", "1"), ("a", "1")], False, id="restart"),
         pytest.param([("a", "1"), ("a", "2")], True, id="same files"),
-        pytest.param([("a", None), ("a", None)], False, id="restart of an older node"),
-        pytest.param([("a", None), ("b", None)], True, id="new cluster of an older node"),
-        pytest.param([("a", None), ("a", "1")], False, id="upgrade"),
-        pytest.param([("a", None), ("b", "1")], True, id="new cluster with a new release"),
-        pytest.param([("a", "1"), ("a", None), ("a", "1")], False, id="downgrade"),
-        pytest.param([("a", "1"), ("a", None), ("a", "2")], True, id="rebuild after a downgrade"),
-        pytest.param([("a", None), (None, None), ("b", None)], True, id="no status in between"),
+        pytest.param([("a", "1"), ("b", "1")], True, id="another cluster"),
     ],
 )
 def test_only_a_different_id_causes_a_resync(daemon, nodes, is_new) -> None:
@@ -187,7 +163,7 @@ def test_a_node_that_does_not_respond_is_asked_again(daemon, failure) -> None:
 
 def test_the_question_stays_pending_while_the_caller_times_out(make_client, daemon) -> None:
     go_on = threading.Event()
-    daemon.answers["GetVersion"] = lambda _: go_on.wait(PATIENCE_S) and {"cluster_id": "a"}
+    daemon.answers["GetVersion"] = lambda _: go_on.wait(PATIENCE_S) and canned.version()
     daemon.answers["Watch"] = Stream([change(11, event(11, "k"))])
     client = make_client(daemon.path, timeout=PATIENCE_S)
     with client, client.watch("k", after=10, timeout=0.05) as changes:

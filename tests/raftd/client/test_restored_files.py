@@ -76,7 +76,7 @@ async def test_a_watch_resyncs_after_a_restore(world, lost, others):
 
 async def test_a_lagging_node_without_a_quorum_causes_no_resync(world, monkeypatch):
     """The watch moves to another node, which stands for its own node after a loss of power."""
-    monkeypatch.setattr(Origin, "contradicts", lambda *_: False)
+    monkeypatch.setattr(Origin, "__ne__", lambda *_: False)
     async with world.nodes.running():
         client = await world.client()
         world.nodes.cut("node2", is_cut=True)
