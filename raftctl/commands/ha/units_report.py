@@ -14,6 +14,7 @@ from raftd.ha.local.files import Files
 from raftd.ha.local.settings_review import full_pgrep
 from raftd.ha.provision.plan import Plan, agent_unit
 from raftd.ha.systemd.unit import disk_of, ip_of
+from raftd.reports import ClusterStatus
 from raftd.workloads import stored_json
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import Status
@@ -132,11 +133,11 @@ def about_preflight(failure: str | None) -> Iterator[str]:
         )
 
 
-def about_hosts(plan: Plan, queue: Sequence[Candidate], status: Mapping[str, Any]) -> Iterator[str]:
-    node, check = status["node"], plan.settings.check
+def about_hosts(plan: Plan, queue: Sequence[Candidate], status: ClusterStatus) -> Iterator[str]:
+    node, check = status.node, plan.settings.check
     excused = Status.UNFIT if check and (check.exclusive or not check.required) else None
     unable = {each.node for each in queue[1:] if not each.works and each.status is not excused}
-    if status.get("restore_wait_ms"):
+    if status.restore_wait_ms:
         yield f"{plan.unit} cannot start until the wait after the restore or recovery has ended"
     elif len({node, *(each.node for each in queue)} - unable) < 2:
         lack = "no eligible standby" if unable else "no standby"
@@ -145,12 +146,12 @@ def about_hosts(plan: Plan, queue: Sequence[Candidate], status: Mapping[str, Any
         yield f"{plan.unit}: {warning}"
     if any(each.node == node and each.status is Status.BROKEN for each in queue):
         yield f"after a repair, run `raftctl units reset-failed {quote(plan.unit)} {node}`"
-    if status["failures_tolerated"] < 1:
+    if status.failures_tolerated < 1:
         yield (
             f"the loss of one host would cost the cluster its quorum, and stop {plan.unit}:"
             " the cluster needs at least three healthy voters"
         )
-    if any(each["name"] == node and each.get("drained") for each in status["members"]):
+    if any(member.name == node and member.drained for member in status.members):
         yield f"{node} is drained, so any other host takes precedence: see `raftctl undrain`"
 
 
@@ -208,7 +209,7 @@ def _repeat_advice(outcome: Mapping[str, Any], others: Sequence[str]) -> str:
     return f"{repeat}, unless you already have"
 
 
-def next_step(plan: Plan, outcome: Mapping[str, Any], status: Mapping[str, Any]) -> str:
+def next_step(plan: Plan, outcome: Mapping[str, Any], status: ClusterStatus) -> str:
     """Return what the administrator should do next. `outcome` has the fields of `result`."""
     if outcome["dry_run"] and outcome["changed"]:
         return "run the command without --dry-run"
@@ -217,12 +218,12 @@ def next_step(plan: Plan, outcome: Mapping[str, Any], status: Mapping[str, Any])
 
     with_agent = {host["node"] for host in outcome["hosts"]}
     if plan.has_agent and plan.changes:
-        others = sorted(with_agent - {status["node"]})
+        others = sorted(with_agent - {status.node})
         if others:
             return _repeat_advice(outcome, others)
 
-    members = {member["name"] for member in status["members"]}
-    without_agent = sorted(members - with_agent - {status["node"]})
+    members = {member.name for member in status.members}
+    without_agent = sorted(members - with_agent - {status.node})
     has_both_copies = outcome["disks"] and len(outcome["hosts"]) >= 2  # A disk has two copies.
     if without_agent and not has_both_copies:
         same = "the same command" if plan.starts_agent else "the command from `raftctl units show`"

@@ -7,7 +7,6 @@ from typing import NamedTuple
 
 import trio
 
-from raftd.config import shared
 from raftd.findings import Fact, Facts, Finding, finding
 from raftd.node.admin.log_view import LogView
 from raftd.node.admin.reports import Vitals
@@ -76,7 +75,7 @@ class Examination:
             findings=tuple(findings),
             heard_ms={name: int((now - time) * 1000) for name, time in self._peers.heard.items()},
             troubles=self._troubles(),
-            limits={name: str(value) for name, value in shared.of_node(core.settings).items()},
+            limits={name: str(value) for name, value in core.settings.shared.items()},
             by_clock=tuple(lags.by_clock),
             next_entry_bytes=lags.next_entry_bytes,
         )

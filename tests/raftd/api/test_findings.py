@@ -167,7 +167,8 @@ async def test_a_wrong_clock_a_certificate_warning_and_mixed_limits_identify_the
     autojump_clock, tmp_path
 ):
     async with running(tmp_path, started=("n1", "n3")) as cluster:
-        cluster.settings = msgspec.structs.replace(cluster.settings, entry_bytes=4096)
+        shared = cluster.settings.shared | {"limits.entry_bytes": 4096}
+        cluster.settings = msgspec.structs.replace(cluster.settings, shared=shared)
         await cluster.start("n2")
         await cluster.leader()
         cluster["n2"].clock_error, cluster["n2"].warning = 5, "it expires"

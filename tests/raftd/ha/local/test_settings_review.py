@@ -28,7 +28,7 @@ def test_every_setting_is_compared_except_the_targets():
     base = 'notify = "secret"\npreflight = "secret"\ncheck.http = "https://secret/"\n'
     names = {each.split()[0].removeprefix("check.") for each in CHANGES}
     targets = {"notify", "preflight", "command", "tcp", "http"}
-    assert {*settings.NAMES, *settings.CHECK_NAMES} - names == targets
+    assert settings.ALL.keys() - names == targets
     assert [each for each in CHANGES if not differences(report(base), report(base + each))] == []
     assert report(base) == report(base.replace("secret", "other"))
     assert differences(report(TCP), report("")) == ["has check = none instead of tcp"]
