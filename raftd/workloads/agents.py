@@ -59,7 +59,6 @@ class Report(NamedTuple):
     first reason in the queue, after CANNOT_START."""
     facts: tuple[AgentFact, ...] = ()
     """The agent's warnings about the set, its settings and its commands."""
-    settings: str = ""
     conflicts: tuple[tuple[str, str], ...] = ()
     """The set's addresses that another device also uses, each with that device's MAC address."""
     fence: str = ""
@@ -72,7 +71,6 @@ class Report(NamedTuple):
     """The health check is meant to pass on only one host, so a failure on a standby is expected."""
     failure: str = ""
     """Why the holder would fail over to an eligible standby, for example after a crash loop."""
-    unprotected: tuple[str, ...] = ()
     foreign_disks: tuple[str, ...] = ()
     """The units through which the set uses DRBD resources that raftd does not manage."""
     check: str = ""
@@ -87,7 +85,6 @@ class Report(NamedTuple):
     """The host's settings files for which no agent is running there."""
     failed_jobs: tuple[str, ...] = ()
     """The one-shot side jobs whose last run has failed."""
-    notify_failure: str = ""
     disks: tuple[str, ...] = ()
     """The replicated disks in the set, including those that do not start with it."""
     local_data: tuple[str, ...] = ()

@@ -8,9 +8,8 @@ an elected unit, which are stored as JSON objects.
 from __future__ import annotations
 
 import json
-from binascii import a2b_base64
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import Any, NamedTuple, Protocol, TypeVar
+from collections.abc import Collection, Iterable, Sequence
+from typing import NamedTuple, Protocol, TypeVar
 
 from raftd.workloads import stored_json
 from raftd.workloads.keys import UNITS
@@ -194,18 +193,6 @@ def queues(claims: Iterable[LockClaim]) -> dict[str, list[Candidate]]:
     return candidates
 
 
-def by_unit(claims: Sequence[Mapping[str, Any]]) -> dict[str, list[Candidate]]:
-    """Return the candidates for each unit, from the response of io.raftd.Leases.Locks."""
-    found: dict[str, list[Candidate]] = {}
-    for claim in claims:
-        lock = a2b_base64(claim["lock"]).decode(errors="replace")
-        if lock.startswith(UNITS):
-            state = a2b_base64(claim["process"]).decode(errors="replace")
-            candidate = Candidate(claim["node"], claim["lease"], state, claim["since_ms"])
-            found.setdefault(lock.removeprefix(UNITS), []).append(candidate)
-    return found
-
-
 def agent_of(unit: str) -> str:
     """Return the name of the unit's agent service, in the form that users type."""
     name = f"{unit}.service" if unit.endswith(".target") else unit.removesuffix(".service")
@@ -250,14 +237,3 @@ def encode(record: Hold | Move) -> str:
 def decode(empty: R, value: str | bytes) -> R:
     """Parse a record. Missing and invalid fields keep the values that they have in `empty`."""
     return stored_json.decode(empty, value)
-
-
-def fields(usual: Mapping[str, object], value: str | bytes) -> dict[str, Any]:
-    """Return the fields of a JSON object that match `usual` in name and type, with arrays as
-    tuples. Return no fields if the value is not valid JSON."""
-    try:
-        found = dict(json.loads(value))
-    except (ValueError, TypeError, RecursionError):
-        return {}
-    found = {key: tuple(each) if isinstance(each, list) else each for key, each in found.items()}
-    return {key: found[key] for key, each in usual.items() if type(found.get(key)) is type(each)}

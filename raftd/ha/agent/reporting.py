@@ -107,10 +107,6 @@ class Reporting:
         facts = [*known.facts, *file_facts, *review.facts, *self._set_facts(runner)]
         if is_running:
             facts += self._changes_since_start(runner)
-        facts += [
-            AgentFact(Code.UNCODED, known.settings),
-            AgentFact(Code.NOTIFY_FAILED, known.notify_failure),
-        ]
         check_settings = self._settings.check
         mounts = sorted(name for name in runner.units if name.endswith(".mount"))
         report = known._replace(
@@ -274,7 +270,7 @@ class Reporting:
             text = f"its set has grown, and does not run whole until `{command}`"
             return [AgentFact(Code.SET_INCOMPLETE, text)]
         margins = self._tenure.margins
-        if margins == Margins(ADDRESS_TTL_S) and margins.ttl_s < self._tenure.choice.wanted.ttl_s:
+        if margins == Margins(ADDRESS_TTL_S) and margins.ttl_s < self._tenure.wanted.ttl_s:
             text = (
                 f"its set no longer has only addresses, but keeps their TTL of {ADDRESS_TTL_S:g} s"
                 " until it moves, which interrupts the service:"

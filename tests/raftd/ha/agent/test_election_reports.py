@@ -98,7 +98,8 @@ def test_a_harmless_warning_does_not_displace_a_dangerous_one(three):
     world.run(30)
     holder.settings = Settings(SLOW)
     world.run(4)
-    assert "the agent's next start will be refused" in report(world, "node1").settings
+    codes = {fact.code for fact in report(world, "node1").facts}
+    assert codes == {Code.SET_REFUSED, Code.SETTINGS_NOT_IN_USE}
 
 
 def test_a_holder_whose_job_lacks_its_program_leaves_only_for_a_better_host(three, monkeypatch):
