@@ -48,6 +48,8 @@ def choose(node: str | None, socket: str | None, roots: Sequence[str] = ()) -> s
 def is_fresh() -> bool:
     """Return whether the host has only the package's trial configuration, and has never used it."""
     # Every command loads this module, and these two would add 8 ms to each.
+    import hashlib  # noqa: PLC0415
+    from pathlib import Path  # noqa: PLC0415
 
     try:
         (file,) = Path(CONFIGURATIONS).glob("*.toml")
