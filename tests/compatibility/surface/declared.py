@@ -11,8 +11,7 @@ import raftctl.cli
 import raftd.cli
 from raftd import client, errors, findings
 from raftd.api.metrics import families
-from raftd.config import etcd, metrics
-from raftd.config import settings as checks
+from raftd.config.config import TABLES
 from raftd.etcd import methods
 from raftd.exit_status import ExitStatus
 from raftd.ha.base.exit_codes import ExitCode
@@ -41,10 +40,9 @@ def commands(command, name):
 
 
 def settings():
-    for prefix, table in (("", checks.SETTINGS), ("tls.", checks.TLS), ("limits.", checks.LIMITS)):
+    for header, table in TABLES.items():
+        prefix = f"{header}." if header else ""
         yield from (f"setting {prefix}{name}" for name in table)
-    yield from (f"setting etcd.{name}" for name in etcd.CHECKS)
-    yield from (f"setting metrics.{name}" for name in metrics.CHECKS)
     yield from (f"log level {name}" for name in levels.LEVELS)
     for name in (*levels.MODULES, *levels.EARLIER_MODULES):
         levels.parse(f"{name}=debug")

@@ -16,6 +16,7 @@ from raftd.ha.local.check import Check
 from raftd.ha.local.notifications import START, Notifications
 from raftd.ha.provision.own_files import OwnFiles
 from raftd.workloads import agents, keys
+from raftd.workloads.fact_codes import Code
 from tests.compatibility.upgrade.releases import V0_5_0, V0_6_0, V0_7_0
 from tests.compatibility.upgrade.stored import unpack_with_hosts, upgraded
 
@@ -73,5 +74,6 @@ async def test_the_flap_and_the_report_are_understood(autojump_clock, tmp_path, 
         assert (await store.get(flap, caller=DAEMON, timeout=10)).value == b"node2"
         key = keys.report_of(UNIT, holder.load_lease().lease).encode()
         report = agents.decode((await store.get(key, caller=DAEMON, timeout=10)).value)
-    assert (report.check, report.notify_failure) == (agents.CHECK_PASSES, NOTIFY_FAILURE)
-    assert (report.values["failures"], report.checks_disks) == ("2", True)
+    assert report.check == agents.CHECK_PASSES
+    assert report.texts(Code.NOTIFY_FAILED) == [NOTIFY_FAILURE]
+    assert report.values["failures"] == "2"

@@ -4,14 +4,16 @@ Two hosts run this version's raftctl, and one runs the claim code of 0.7.0. They
 and a virtual clock.
 """
 
-import importlib.util
 import json
 import random
+import sys
 from functools import partial
+from importlib import import_module
 from types import SimpleNamespace
 
 import pytest
 
+from raftd.client.calls import Call
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.cluster.session import Session
 from raftd.ha.jobs import permits
@@ -25,31 +27,55 @@ __all__ = ["clock", "fake_node", "raftctl", "store", "surroundings"]
 
 MINUTE_MS = 60_000
 OLD_HOST, NEW_HOSTS = "old", ("a", "b")
-OLD_FILES = (
-    "raftd/workloads/jobs.py",
-    *(f"raftd/ha/jobs/{name}.py" for name in ("losses", "permits", "timers", "claims")),
-)
+SHARED_MODULES = ("raftd.ha.base.exit_codes", "raftd.ha.base.failure")
+"""Both releases use these modules, so that each catches the other's failures."""
+
+
+def import_jobs(directory):
+    """Return the package `raftd.ha.jobs` of another release, which uses that release's modules."""
+    current = {name: module for name, module in sys.modules.items() if name.startswith("raftd")}
+    for name in current.keys() - SHARED_MODULES:
+        del sys.modules[name]
+    sys.path.insert(0, str(directory))
+    try:
+        import_module("raftd.ha.jobs.claims")
+        return import_module("raftd.ha.jobs")
+    finally:
+        sys.path.remove(str(directory))
+        for old_name in [name for name in sys.modules if name.startswith("raftd")]:
+            del sys.modules[old_name]
+        sys.modules.update(current)
 
 
 @pytest.fixture(scope="module")
 def old_claims(tmp_path_factory):
-    """The module `claims` of 0.7.0, which uses that release's rules and parser."""
+    """The module `claims` of 0.7.0, on a host without permits or a timer."""
     directory = tmp_path_factory.mktemp("release")
-    history.extract(history.V0_7_0, directory, *OLD_FILES)
-    modules = []
-    for number, file in enumerate(OLD_FILES):
-        spec = importlib.util.spec_from_file_location(f"released{number}", directory / file)
-        modules.append(importlib.util.module_from_spec(spec))
-        spec.loader.exec_module(modules[-1])
-    jobs, losses, old_permits, timers, claims = modules
-    claims.timers = timers
-    old_permits.Permits.start = old_permits.Start()
-    claims.Permits = old_permits.Permits
+    history.extract(history.V0_7_0, directory, "raftd")
+    jobs = import_jobs(directory)
+    claims = jobs.claims
+    assert claims.__file__.startswith(str(directory))
+    claims.timers = jobs.timers
+    claims.Permits.start = jobs.permits.Start()
     claims.own_service = SimpleNamespace(catch_up_schedule=lambda _: None)
-    losses.why_lost = jobs.why_lost
-    claims.jobs = jobs
-    claims.losses = losses
     return claims
+
+
+class OldSession:
+    """What the claim code of 0.7.0 needs of a session. It passes each call to a current one."""
+
+    timeout = None
+    timeout_ms = 1000
+    seconds = 1.0
+
+    def __init__(self, session):
+        self._session = session
+
+    def call(self, method, parameters, **_):
+        return self._session.do(Call(method, parameters, dict))
+
+    def close(self):
+        self._session.close()
 
 
 class Hosts:
@@ -76,7 +102,7 @@ class Hosts:
         self._host = host
         invocation = self._service.begin(by_timer=by_timer)
         if host == OLD_HOST:
-            job = self._old_claims.Job(Session(), "backup", 20 * HOUR_MS)
+            job = self._old_claims.Job(OldSession(Session()), "backup", 20 * HOUR_MS)
             has_run = job.claim(f"{invocation}.", retries=self._retries) is None
             if result is not None:
                 job.end(f"{invocation}.", result)
@@ -101,7 +127,7 @@ def night(hosts, store, rng, retries):
         if should_run:
             results.append(result)
             if result is None:
-                store.events[0]["node"] = "removed"
+                store.attribute_to("removed")
         store.clock.ms += rng.randrange(MINUTE_MS)
 
 
@@ -122,12 +148,12 @@ def test_each_scheduled_run_happens_once(raftctl, store, old_claims, monkeypatch
             host = rng.choice(NEW_HOSTS)
             assert hosts.permit(host) == 0
             assert hosts.start(host, rng.choice(["success", "timeout"]))
-            assert old_claims.last_run(Session(), "backup").id == store.record()["run"]
+            assert old_claims.last_run(OldSession(Session()), "backup").id == store.record()["run"]
             extra_runs += 1
         store.clock.ms = scheduled_ms - MINUTE_MS
         if rng.random() < 0.3:
             assert hosts.permit(rng.choice(NEW_HOSTS)) == 0  # It stays unused.
-        if store.events and "overdue_ms" in store.record():
+        if store.changes and "overdue_ms" in store.record():
             assert not json.loads(raftctl("jobs", "-o", "json").text)["overdue"]
         store.clock.ms = scheduled_ms
         if day % 7 < days_per_week:
@@ -157,7 +183,7 @@ class MixedLab(Lab):
         job = super()._job()
         if not self._host.name.startswith("old"):
             return job
-        old = self._old_claims.Job(self, "backup", self._every_ms)
+        old = self._old_claims.Job(OldSession(self), "backup", self._every_ms)
         claim = old.claim
         old.claim = lambda run: (last := claim(run)) and Skip(last)
         return old

@@ -51,7 +51,7 @@ def test_failed_commands_and_useless_settings_are_findings_and_stop_nothing(host
     host.sh("! systemctl start job")
     for code in ("notify-failed", "side-job-failed", "settings-unused", "service-setup"):
         host.until(f"raftctl -o json doctor | grep {code}")
-    assert "the agent of app.service" in findings(host)["service-setup", "app.service"]["cause"]
+    assert "its check uses `pgrep -f`" in findings(host)["service-setup", "app.service"]["cause"]
     host.sh(f"journalctl -u {ELECT} | grep 'start app.service node1'")
     host.write(FILE, NOTIFY)
     host.sh(f"rm /run/full /etc/raftd/units/ap.toml; systemctl start job; systemctl reload {ELECT}")
