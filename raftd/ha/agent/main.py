@@ -58,7 +58,13 @@ def run_agent(name: str, node: str | None, socket: str | None, *, only_stops: bo
         node_search.check_choice(node, socket)
     except Failure as failure:  # raised later, because the set may be running here
         problem = failure
-    agent = Agent(chosen, queue, host, files)
+    try:
+        agent = Agent(chosen, queue, host, files)
+    except Failure as failure:  # The set must be left as it is.
+        if only_stops:
+            return
+        host.status(str(failure))
+        raise
     inherited_eligibility = os.environ.pop(_ELIGIBILITY, "")
     agent.set_eligibility(eligibility.decode(inherited_eligibility))
     inherited_token = os.environ.pop(_TOKEN, "0")

@@ -2,6 +2,7 @@
 
 A restore or recovery revokes the hold's lease, but the holder keeps the set running until it joins
 the new cluster. A hold that disappears together with the cluster's ID has therefore not ended.
+While the record is unreadable, any host may have such a hold, so the set must not start here.
 """
 
 from __future__ import annotations
@@ -12,12 +13,15 @@ from typing import NamedTuple
 from raftd.errors import CallFailed
 from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.agent.queue import Queue
-from raftd.ha.base.background import Task
+from raftd.ha.base.background import PeriodicTask, Task
+from raftd.ha.base.strict_files import Unreadable
 from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
 from raftd.workloads import agents, services
 from raftd.workloads.keys import HOLDS, RESUMES
 
+RETRY_S = 1.0
+"""How often an unreadable record is read again."""
 _UNHELD = {agents.WAITING, agents.CLAIMING, agents.STARTING, agents.RUNNING, agents.RESTARTING}
 """The phases in which an agent has either stopped the set or acquired its lock."""
 
@@ -35,9 +39,13 @@ class RemoteHold:
         self._host = host
         self._files = files
         self._record: _Record | None = None
-        if text := files.remote_hold():
-            node, _, cluster_id = text.partition(" ")
-            self._record = _Record(node, cluster_id)
+        self.read_error = ""
+        """Why the saved record is unknown, or an empty string once it has been read."""
+        self._rereading = PeriodicTask[str | None](host.etc, RETRY_S, None)
+        try:
+            self._adopt(files.remote_hold())
+        except Unreadable as error:
+            self.read_error = str(error)
         self._saving: Task[None] | None = None
         """The last attempt to save the record."""
         self._logged_error = ""
@@ -46,11 +54,24 @@ class RemoteHold:
         """The holder and this host's lease when the cluster's ID was last read."""
         self.awaited = ""
         """The node that may still run the set under a hold of an earlier cluster."""
-        self.permits_start = self._record is None
+        self.permits_start = self._record is None and not self.read_error
         """False while a node is awaited, or it is unknown whether the recorded hold has ended."""
+
+    def _adopt(self, text: str) -> None:
+        """Continue with the result of `Files.remote_hold`."""
+        self.read_error = ""
+        if text:
+            node, _, cluster_id = text.partition(" ")
+            self._record = _Record(node, cluster_id)
 
     def poll(self, place: QueuePlace, *, is_requested: bool) -> None:
         """Update the record. This makes no call unless a hold `is_requested` or recorded."""
+        if self.read_error:
+            text = self._rereading.poll(self._host.now(), self._files.remote_hold)
+            if text is None:
+                return
+            self._adopt(text)
+
         old_record = self._record
         try:
             if old_record is not None or is_requested:

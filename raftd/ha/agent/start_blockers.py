@@ -17,6 +17,7 @@ from raftd.ha.agent.remote_hold import RemoteHold
 from raftd.ha.base.background import PeriodicTask
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
+from raftd.ha.base.strict_files import Unreadable
 from raftd.ha.base.wait import Wait
 from raftd.ha.local import service_commands
 from raftd.ha.local.dependencies import required, unloadable
@@ -97,6 +98,9 @@ class StartBlockers:
         if node := self.hold.awaited:
             force = f"power it off and run `raftctl units resume --force {quote(self._queue.unit)}`"
             vetoes.append(f"{node} held it before the restore: let that host join, or {force}")
+        if error := self.hold.read_error:
+            advice = "repair it, or delete it if no other host has the set in maintenance mode"
+            vetoes.append(f"it {error}, which records maintenance mode: {advice}")
         vetoes += conflicts
         if fences and not self._files.has_watchdog_daemon():
             vetoes.append(NO_WATCHDOG_DAEMON)
@@ -163,7 +167,11 @@ class StartBlockers:
         reveals its device only while it is mounted."""
         if not self._plain_mounts:
             return
-        for directory in self._files.drbd_mounts():
+        try:
+            directories = self._files.drbd_mounts()
+        except Unreadable:  # What is known stays, and the next poll tries again.
+            return
+        for directory in directories:
             for mount in self._plain_mounts:
                 if unescaped(mount) == directory[1:]:
                     self.foreign_disks.add(mount)

@@ -21,9 +21,13 @@ from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.agent.queue import TIMEOUT_S, Queue
 from raftd.ha.agent.tenure_states import Change, Claim, Enforcer, Position, Run, after, allows
 from raftd.ha.base.background import Task
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.ha.base.strict_files import Unreadable
 from raftd.ha.local.files import Files, SavedLease
 from raftd.ha.local.host import WATCHDOG_S, Host
 from raftd.ha.local.settings import Settings
+from raftd.ha.systemd.unit import service_for
 
 STEP_S = 0.25
 """The longest pause of a holder."""
@@ -42,7 +46,8 @@ class Loss(NamedTuple):
 class Tenure:
     """Keeps the lease, the start guard and the fence consistent with each other.
 
-    Only `_apply` changes `position`. The other attributes are the data of its states."""
+    Only `_apply` changes `position`. The other attributes are the data of its states. The
+    constructor raises Failure if the state that the previous process has left is unknown."""
 
     def __init__(self, settings: Settings, queue: Queue, host: Host, files: Files) -> None:
         self._settings = settings
@@ -64,7 +69,7 @@ class Tenure:
         """The place in the queue. It is set exactly in QUEUED and LOCKED."""
         self.until = math.inf if saved_lease.until is None else saved_lease.until
         """The time by `Host.now` at which nothing of the set may be left. Infinite in STOPPED."""
-        self.hold = files.hold()
+        self.hold = _recovered_hold(queue.unit, host, files)
         """The lease of a hold on this host. It is set while the enforcer is NOBODY."""
         self._removal: Task[None] | None = None
         """The last attempt to remove the file of an abandoned hold."""
@@ -78,7 +83,7 @@ class Tenure:
         """systemd has been told that the agent has started."""
         if self.hold:
             self._apply(Change.HOLD_BEGUN)
-        self.update_members([unit.name for unit in files.members()])
+        self.update_members([unit.name for unit in files.initial_members()])
 
     @property
     def has_lock(self) -> bool:
@@ -435,3 +440,22 @@ def _recovered(saved_lease: SavedLease, files: Files) -> Position:
         run = Run.PERMITTED if files.permits() else Run.FORBIDDEN
     claim = Claim.INHERITED if saved_lease.lease else Claim.NO_LEASE
     return Position(claim, run, Enforcer.WATCHDOG if files.is_fenced() else Enforcer.AGENT)
+
+
+def _recovered_hold(unit: str, host: Host, files: Files) -> int | None:
+    """Return the lease of the hold on this host, or None. Raises Failure if that is unknown.
+
+    Either guess would do harm: the agent would start or stop a set in maintenance mode, or let a
+    set run beyond its lease. Without a deadline, the set is stopped or held, and needs no agent."""
+    try:
+        return files.recover_hold()
+    except Unreadable as error:
+        if files.has_deadline():
+            host.log(f"<4>{error}, but the lease shows that {unit} is not in maintenance mode")
+            return None
+        message = (
+            f"{error}, so {unit} may be in maintenance mode, and is neither started nor stopped:"
+            " repair the file, or delete it if `raftctl units` shows no maintenance mode. Then run"
+            f" `systemctl start {service_for(unit)}`"
+        )
+        raise Failure(message, ExitCode.REFUSED) from None

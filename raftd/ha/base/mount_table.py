@@ -5,10 +5,15 @@ It reads only /proc, so a file system that does not respond cannot block it.
 
 from __future__ import annotations
 
+import errno
 import re
+from pathlib import Path
 from typing import NamedTuple
 
-from raftd.ha.base.plain_files import text_of
+from raftd.ha.base.strict_files import Unreadable
+
+_EXITED = {errno.ENOENT, errno.ESRCH, errno.EINVAL}
+"""The errors for a process that is gone, or is a zombie."""
 
 
 class Mount(NamedTuple):
@@ -27,9 +32,16 @@ class Mount(NamedTuple):
 
 
 def read_mounts(process: str = "/proc/self") -> list[Mount]:
-    """Return the mounts of the process with this directory in /proc, or none if it has exited."""
-    lines = text_of(f"{process}/mountinfo").split("\n")
-    return [_parse_mount(line) for line in lines if line]
+    """Return the mounts of the process with this directory in /proc, or none if it has exited.
+    Raises Unreadable."""
+    path = Path(process, "mountinfo")
+    try:
+        text = path.read_text(errors="replace")
+    except OSError as error:
+        if error.errno in _EXITED:
+            return []
+        raise Unreadable(path, error.strerror) from error
+    return [_parse_mount(line) for line in text.split("\n") if line]
 
 
 def _parse_mount(line: str) -> Mount:

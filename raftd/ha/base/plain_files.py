@@ -1,6 +1,10 @@
-"""Small-file helpers that need little memory. An unreadable file reads as empty."""
+"""Reads and writes small files.
 
-# ruff: noqa: PTH105, PTH108, PTH120, PTH123, PTH208 - pathlib would cost each agent 0.6 MB
+An unreadable file reads as empty here, which suits only hints, and reads for which an empty result
+is the safe one. Use `strict_files` for all others.
+"""
+
+# ruff: noqa: PTH105, PTH108, PTH120, PTH123, PTH208 - the watchdog daemon must not load pathlib
 
 from __future__ import annotations
 

@@ -1,7 +1,10 @@
 """`Worker`: a thread for calls that may never return, such as those to a hung file system.
 
 The work must release the GIL while it waits, so it must not import a module or start a program.
-The modules threading and queue are avoided, because they cost memory and startup time.
+The thread never delays the exit of the process.
+
+This uses `_thread`, because `Log` and `Notifier` also run in the address process. Each failover
+waits for its imports, so it must not load the modules threading and queue.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@
                                 had not stopped in time. It is removed if no reset follows.
 """
 
-# ruff: noqa: PTH110, PTH123, PTH208 - pathlib would cost each agent 0.6 MB
+# ruff: noqa: PTH110, PTH123, PTH208 - the watchdog daemon must not load pathlib
 
 from __future__ import annotations
 

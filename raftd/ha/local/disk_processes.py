@@ -31,7 +31,8 @@ class DiskMounts(NamedTuple):
 
 
 def mounts_of(source: str) -> DiskMounts:
-    """Find the mounts of the block device with this path. This accesses only /dev and /proc."""
+    """Find the mounts of the block device with this path. This accesses only /dev and /proc.
+    Raises Unreadable."""
     if not source.startswith("/dev/"):
         return DiskMounts()
     path = os.path.realpath(source)

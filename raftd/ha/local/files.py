@@ -29,22 +29,23 @@ These are in /etc because generators run before a separate /var is mounted. A ru
 agent uses them and the unit files only through `Host.etc`, because their file system may hang.
 raftd.ha.fence.files describes the files that the agent shares with the watchdog daemon, and
 `HostFiles` reads those of other programs. A hold is the record of maintenance mode.
-"""
 
-# ruff: noqa: PTH101, PTH103, PTH105, PTH108, PTH110, PTH112, PTH115, PTH116, PTH123, PTH211
-# pathlib would cost each agent 0.6 MB
+A reload replaces an agent of the previous release while its set runs, and a rollback does the
+reverse. Both releases must therefore understand each of these files.
+"""
 
 from __future__ import annotations
 
 import fcntl
 import os
+import re
 from collections.abc import Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import NamedTuple
 
 from raftd.ha.base.margins import Margins
 from raftd.ha.base.plain_files import (
-    names_in,
     numbers_in,
     overwrite,
     remove,
@@ -52,6 +53,7 @@ from raftd.ha.base.plain_files import (
     sync_directory,
     text_of,
 )
+from raftd.ha.base.strict_files import Unreadable, list_names, read_text
 from raftd.ha.local import settings
 from raftd.ha.local.host_files import PERMANENT_UNITS, RUNTIME_UNITS, HostFiles
 from raftd.ha.systemd.storage import HELPER, Storage
@@ -60,6 +62,7 @@ from raftd.ha.systemd.unit_set import SetUnit
 
 TOP = ""
 """The prefix of all paths, which tests replace."""
+_HOLD = re.compile(r"[1-9][0-9]{0,19}\s*")
 
 
 class SavedLease(NamedTuple):
@@ -71,22 +74,31 @@ class SavedLease(NamedTuple):
 
 
 class Files(HostFiles):
-    """Reads and writes the files of one agent. Methods that write raise OSError.
+    """Reads and writes the files of one agent. Methods that write raise OSError. Those that read
+    the lease, a hold or a set raise Unreadable.
 
     `_name` is the elected unit, `_run` is /run/raftd-elect, and `_saved` is /etc/raftd/elected."""
 
     def __init__(self, name: str, top: str | None = None) -> None:
         super().__init__(name, TOP if top is None else top)
         self._permit = f"{self._run}/{name}"
-        self._hold = f"{self._saved}/{name}.hold"
-        self._holder = f"{self._saved}/{name}.holder"
-        self._is_held = bool(numbers_in(self._hold))
+        self._lease = Path(f"{self._permit}.lease")
+        self._hold = self._saved_file("hold")
+        self._holder = self._saved_file("holder")
+        self._is_held = False
+        """Whether maintenance mode suspends the deadline: see `recover_hold` and `mark_held`."""
         self._is_hold_synced = False
         """Whether this process has made the hold file, or its absence, durable."""
-        self._addresses = _addresses_in(Files.members(self))
+        self._addresses: set[str] = set()
         """The set's floating addresses, such as 192.0.2.10-24."""
+        with suppress(Unreadable):  # The agent's discovery calls `update_members`.
+            self._addresses = _addresses_in(Files.members(self))
         self._linked: set[str] = set()
         """The addresses that this process has linked to its lease since the set was started."""
+
+    def _saved_file(self, suffix: str, name: str | None = None) -> Path:
+        """Return the path of a file in /etc/raftd/elected, by default for this agent's unit."""
+        return Path(self._saved, f"{name or self._name}.{suffix}")
 
     # ---- the lease and the permit
 
@@ -113,33 +125,40 @@ class Files(HostFiles):
         """Point the deadline link of each of these addresses to this agent's lease file, and let
         the address processes read that file. Addresses from the previous call are skipped."""
         for address in addresses - self._linked:
-            os.chmod(f"{self._permit}.lease", 0o644)
+            self._lease.chmod(0o644)
             # Renaming a new link replaces any existing link atomically.
-            new_link = f"{self._permit}.link"
-            remove(new_link)
-            os.symlink(f"{self._name}.lease", new_link)
-            os.replace(new_link, f"{self._run}/{address}.deadline")
+            new_link = Path(f"{self._permit}.link")
+            new_link.unlink(missing_ok=True)
+            new_link.symlink_to(self._lease.name)
+            new_link.replace(f"{self._run}/{address}.deadline")
         self._linked = addresses
 
     def _unlink(self, addresses: set[str]) -> None:
         """Remove the deadline links of these addresses, unless another set has taken them over."""
         for address in addresses:
-            link = f"{self._run}/{address}.deadline"
+            link = Path(self._run, f"{address}.deadline")
             with suppress(OSError):
-                if os.readlink(link) == f"{self._name}.lease":
-                    os.unlink(link)
+                if link.readlink().name == self._lease.name:
+                    link.unlink()
 
     def load_lease(self) -> SavedLease | None:
         """Return the lease that `save_lease` has saved, or None."""
-        record = numbers_in(f"{self._permit}.lease")
-        if len(record) != 4:
+        record = read_text(self._lease) or ""
+        try:
+            lease, until_ms, ttl_ms, stop_ms = map(int, record.split())
+        except ValueError:  # The file is missing, or its first write has failed.
             return None
 
-        lease, until_ms, ttl_ms, stop_ms = record
         until = None if until_ms == 0 else until_ms / 1000
         stop_s = None if stop_ms < 0 else stop_ms / 1000
         fences = numbers_in(f"{self._permit}.fenced") == [lease]
         return SavedLease(lease, until, Margins(ttl_ms / 1000, stop_s, fences))
+
+    def has_deadline(self) -> bool:
+        """Return whether the saved lease shows that the set may be running here, and is not in
+        maintenance mode."""
+        record = read_text(self._lease) or ""
+        return record.endswith("\n")
 
     def permits(self) -> bool:
         """Return whether the permit has a lease and a deadline, so that the set may run here."""
@@ -150,7 +169,7 @@ class Files(HostFiles):
         overwrite(f"{self._permit}.agent", b"")
 
     def is_registered(self) -> bool:
-        return os.path.exists(f"{self._permit}.agent")
+        return self._name in self.registered()
 
     def retire(self) -> bool:
         """Clean up when the agent exits. Return whether the unit is still elected on this host.
@@ -164,17 +183,21 @@ class Files(HostFiles):
         for suffix in ("lease", "fenced", "settings", "check", "preflight", "history"):
             remove(f"{self._permit}.{suffix}")
 
-        if self._name in self.elected():
+        try:
+            is_elected = self._name in self.elected()
+        except Unreadable:
+            is_elected = True  # The start guard must stay closed.
+        if is_elected:
             # The copy of the last valid settings must not outlive the settings file.
             if not os.path.lexists(settings.path_of(self._name)):
                 with suppress(OSError):
-                    remove(f"{self._saved}/{self._name}.settings")
+                    self._saved_file("settings").unlink()
             return True
 
         remove(f"{self._permit}.notify")
         for suffix in ("set", "users", "storage", "settings", "holder"):
             with suppress(OSError):  # A leftover file has no effect without an agent.
-                os.unlink(f"{self._saved}/{self._name}.{suffix}")
+                self._saved_file(suffix).unlink()
         # The guards stay until systemd is reloaded. Any text in the permit lets the units start.
         overwrite(self._permit, b"unelected\n")
         return False
@@ -196,11 +219,11 @@ class Files(HostFiles):
 
         The settings contain commands that the agent runs, so the file is ignored if another user
         owns it or has access to it."""
-        path = f"{self._saved}/{self._name}.settings"
+        path = self._saved_file("settings")
         with suppress(OSError):
-            status = os.stat(path)
+            status = path.stat()
             if status.st_uid == os.geteuid() and not status.st_mode & 0o077:
-                return text_of(path)
+                return path.read_text(errors="replace")
         return ""
 
     def save_settings(self, text: str) -> None:
@@ -228,18 +251,30 @@ class Files(HostFiles):
 
     def hold(self) -> int | None:
         """Return the lease of the hold on this host, or None outside maintenance mode."""
-        numbers = numbers_in(self._hold)
-        return numbers[0] if numbers else None
+        text = read_text(self._hold)
+        if text is None:
+            return None
+        if not _HOLD.fullmatch(text):
+            raise Unreadable(self._hold, "it is corrupt")
+        return int(text)
+
+    def recover_hold(self) -> int | None:
+        """Like `hold`, for a new agent process. If there is a hold, the deadline of the addresses
+        stays suspended."""
+        lease = self.hold()
+        self._is_held = lease is not None
+        return lease
 
     def save_hold(self, lease: int | None) -> None:
         """Make the hold durable, or its end if `lease` is None. After a success, a repeated call
         writes nothing."""
-        if lease != self.hold():
+        text = None if lease is None else f"{lease}\n"
+        if not _has_text(self._hold, text):
             self._is_hold_synced = False
-            if lease is None:
-                remove(self._hold)
+            if text is None:
+                self._hold.unlink(missing_ok=True)
             else:
-                self._replace(self._hold, f"{lease}\n", sync=True)
+                self._replace(self._hold, text, sync=True)
                 self._is_hold_synced = True
         # A removal needs this sync. So does a file that is already as requested, because an
         # earlier call or process may have failed after changing it.
@@ -250,14 +285,19 @@ class Files(HostFiles):
 
     def remote_hold(self) -> str:
         """Return the record of a hold on another host, or an empty string."""
-        return text_of(self._holder).strip()
+        text = read_text(self._holder)
+        if text is None:
+            return ""
+        if not text.strip():
+            raise Unreadable(self._holder, "it is corrupt")
+        return text.strip()
 
     def save_remote_hold(self, text: str) -> None:
         """Save the record of a hold on another host, or remove the record if `text` is empty."""
         if text:
             self._replace(self._holder, f"{text}\n", sync=True)
         else:
-            remove(self._holder)
+            self._holder.unlink(missing_ok=True)
 
     def mark_held(self, *, is_held: bool) -> None:
         """Tell the set's addresses whether maintenance mode suspends their deadline. They learn
@@ -273,16 +313,24 @@ class Files(HostFiles):
         """Return the saved members of a set, or only its elected unit if it was never saved.
         `name` is the elected unit, and defaults to this agent's."""
         name = name or self._name
-        path = f"{self._saved}/{name}.set"
-        if not os.path.exists(path):
+        text = read_text(self._saved_file("set", name))
+        if text is None:
             return [SetUnit(name, "elected")]
         members = []
-        for line in text_of(path).splitlines():
+        for line in text.splitlines():
             fields = line.split(" ")
             if len(fields) == 4:
                 unit, role, starts, group = fields
                 members.append(SetUnit(unit, role, starts == "1", group))
         return members
+
+    def initial_members(self) -> list[SetUnit]:
+        """Like `members`, for a new agent process, which must keep the deadline even if the file is
+        unreadable. Its discovery then completes the set, and replaces the file."""
+        try:
+            return self.members()
+        except Unreadable:
+            return [SetUnit(self._name, "elected")]
 
     def other_sets(self) -> dict[str, list[SetUnit]]:
         """Return the saved members of this host's other sets, by their elected units."""
@@ -309,15 +357,15 @@ class Files(HostFiles):
         """Save the set, unless it is unchanged. `others` are the other sets against which the
         caller has validated it. Return False if they have changed since, so that the set must be
         validated again."""
-        path = f"{self._saved}/{self._name}.set"
+        path = self._saved_file("set")
         text = "".join(
             f"{member.name} {member.role} {member.starts:d} {member.group}\n" for member in members
         )
-        if text and text == text_of(path):
+        if text and _has_text(path, text):
             return True
-        os.makedirs(self._run, exist_ok=True)
+        Path(self._run).mkdir(parents=True, exist_ok=True)
         descriptor = os.open(f"{self._run}/sets.lock", os.O_RDONLY | os.O_CREAT, 0o600)
-        with open(descriptor, "rb") as lock:
+        with os.fdopen(descriptor, "rb") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             if self.other_sets() != others:
                 return False
@@ -327,17 +375,17 @@ class Files(HostFiles):
     def save_users(self, users: dict[str, str]) -> None:
         """Save the units outside the set that require one of its mounts, each with the kind of its
         guard, unless they are unchanged."""
-        path = f"{self._saved}/{self._name}.users"
+        path = self._saved_file("users")
         text = "".join(f"{unit} {guard}\n" for unit, guard in users.items())
-        if text != text_of(path):
+        if not _has_list(path, text):
             self._replace(path, text, sync=False)
 
     def storage_units(self, name: str | None = None) -> list[SetUnit]:
         """Return the saved storage helpers and devices that have a set's guard. `name` is the
         elected unit, and defaults to this agent's."""
-        name = name or self._name
+        text = read_text(self._saved_file("storage", name)) or ""
         units = []
-        for line in text_of(f"{self._saved}/{name}.storage").splitlines():
+        for line in text.splitlines():
             fields = line.split(" ")
             if len(fields) == 2:
                 unit, group = fields
@@ -353,9 +401,9 @@ class Files(HostFiles):
             self._save_storage_units(other, kept)
 
     def _save_storage_units(self, name: str, units: Sequence[SetUnit]) -> None:
-        path = f"{self._saved}/{name}.storage"
+        path = self._saved_file("storage", name)
         text = "".join(f"{unit.name} {unit.group}\n" for unit in units)
-        if text != text_of(path):
+        if not _has_list(path, text):
             self._replace(path, text, sync=True)
 
     def registered(self) -> set[str]:
@@ -378,11 +426,11 @@ class Files(HostFiles):
     def _enabled_in(self, directory: str) -> set[str]:
         """Return the elected units whose agents are enabled in one of systemd's unit directories.
         `systemctl enable` creates links in subdirectories such as multi-user.target.wants."""
-        path = f"{self._top}{directory}"
+        path = Path(f"{self._top}{directory}")
         units: set[str] = set()
-        for entry in names_in(path):
+        for entry in list_names(path):
             if entry.endswith((".wants", ".requires")):
-                links = names_in(f"{path}/{entry}")
+                links = list_names(path / entry)
                 units.update(elected_by(link) for link in links if _is_agent(link))
         return units
 
@@ -390,14 +438,28 @@ class Files(HostFiles):
 
     def _create_directory(self) -> None:
         """Create /etc/raftd/elected if it is missing, and let all users read it."""
-        if not os.path.isdir(self._saved):
-            os.makedirs(self._saved, exist_ok=True)
-            os.chmod(self._saved, 0o755)  # noqa: S103 - for `raftctl units show`
+        directory = Path(self._saved)
+        if not directory.is_dir():
+            directory.mkdir(parents=True, exist_ok=True)
+            directory.chmod(0o755)  # for `raftctl units show`
 
-    def _replace(self, path: str, text: str, *, sync: bool) -> None:
+    def _replace(self, path: Path, text: str, *, sync: bool) -> None:
         """Atomically replace a file in /etc/raftd/elected, and with `sync` also durably."""
         self._create_directory()
-        replace_file(path, text.encode(), 0o644, sync=sync)
+        replace_file(str(path), text.encode(), 0o644, sync=sync)
+
+
+def _has_text(path: Path, text: str | None) -> bool:
+    """Return whether a file certainly has this text, or does not exist if `text` is None."""
+    try:
+        return read_text(path) == text
+    except Unreadable:
+        return False
+
+
+def _has_list(path: Path, text: str) -> bool:
+    """Like `_has_text`, for a list of units, which needs no file if it is empty."""
+    return _has_text(path, text) or (not text and _has_text(path, None))
 
 
 def _addresses_in(members: Sequence[SetUnit]) -> set[str]:
@@ -409,7 +471,8 @@ def _addresses_in(members: Sequence[SetUnit]) -> set[str]:
 
 def _names_with_suffix(directory: str, suffix: str) -> set[str]:
     """Return NAME for each file in the directory that is called NAME followed by `suffix`."""
-    return {file.removesuffix(suffix) for file in names_in(directory) if file.endswith(suffix)}
+    files = list_names(Path(directory))
+    return {file.removesuffix(suffix) for file in files if file.endswith(suffix)}
 
 
 def _is_agent(unit: str) -> bool:

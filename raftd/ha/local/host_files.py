@@ -4,7 +4,8 @@ systemd publishes a part of its state in /run. Reading that needs no process, so
 it often. An invocation is one run of a unit, from its start to its stop.
 """
 
-# ruff: noqa: PTH110, PTH115, PTH116, PTH123 - pathlib would cost each agent 0.6 MB
+# ruff: noqa: PTH110, PTH115
+# Path.exists raises for some errors, and Path.readlink is too slow for a frequent poll.
 
 from __future__ import annotations
 
@@ -13,6 +14,7 @@ import re
 import stat
 from collections.abc import Sequence
 from contextlib import suppress
+from pathlib import Path
 
 from raftd.ha.base.mount_table import read_mounts
 from raftd.ha.base.plain_files import DRBD_MAJOR, names_in, text_of
@@ -67,7 +69,7 @@ class HostFiles(FenceFiles):
         if not path.startswith(("/dev/", "/sys/class/", "/sys/devices/")):
             return False  # The name is an alias that only systemd knows.
         try:
-            status = os.stat(f"{self._top}{path}")
+            status = Path(f"{self._top}{path}").stat()
         except OSError:
             return True
         kind = "b" if stat.S_ISBLK(status.st_mode) else "c"
@@ -88,7 +90,7 @@ class HostFiles(FenceFiles):
         return state, description
 
     def drbd_mounts(self) -> list[str]:
-        """Return the directories on which a DRBD device is mounted."""
+        """Return the directories on which a DRBD device is mounted. Raises Unreadable."""
         if not os.path.exists(f"{self._top}/proc/drbd"):
             return []
         drbd_prefix = f"{DRBD_MAJOR}:"
@@ -102,7 +104,7 @@ class HostFiles(FenceFiles):
         flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
         with suppress(OSError):
             descriptor = os.open(f"{self._top}/run/raftd-address/{ip}", flags)
-            with open(descriptor, "rb", buffering=0) as file:
+            with os.fdopen(descriptor, "rb", buffering=0) as file:
                 data = file.read(180) or b""  # The result is None if the read would block.
             return _MAC.findall(data.decode(errors="replace"))
         return []
@@ -122,7 +124,7 @@ class HostFiles(FenceFiles):
     def generation(self) -> int:
         """Return a number that changes whenever systemd is reloaded."""
         with suppress(OSError):
-            return os.stat(f"{self._top}/run/systemd/generator").st_ctime_ns
+            return Path(f"{self._top}{_GENERATED_UNITS}").stat().st_ctime_ns
         return 0
 
     def started(self) -> set[str]:

@@ -1,18 +1,17 @@
 """`evict`: removes a disk's mounts from other mount namespaces, which would keep it in use."""
 
-# ruff: noqa: PTH102, PTH106, PTH115, PTH116 - each move would wait for pathlib
-
 from __future__ import annotations
 
 import os
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from pathlib import Path
 
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.mount_table import Mount, read_mounts
-from raftd.ha.base.plain_files import names_in
 from raftd.ha.base.programs import run
+from raftd.ha.base.strict_files import list_names
 
 # nsenter would run the namespace's own umount as root, which the namespace's owner can replace.
 _UNMOUNT = """import ctypes, os, sys
@@ -33,9 +32,10 @@ def evict(device: str, directory: str, kill: Callable[[str], None]) -> None:
     # Deleting a mount point unmounts it everywhere. Unlike umount, this also works in a namespace
     # that has no process, or that belongs to an unprivileged user.
     with suppress(OSError):
-        mode = os.stat(directory).st_mode
-        os.rmdir(directory)
-        os.mkdir(directory, mode)
+        mount_point = Path(directory)
+        mode = mount_point.stat().st_mode
+        mount_point.rmdir()
+        mount_point.mkdir(mode)
     for pids, is_inherited in _namespaces(device, directory):
         with suppress(Failure):
             if is_inherited:
@@ -54,11 +54,12 @@ def all_mounts() -> Iterator[Mount]:
 
 def _processes() -> list[list[str]]:
     """Return the PIDs in each mount namespace."""
-    found: dict[str, list[str]] = {}
-    for pid in filter(str.isdecimal, names_in("/proc")):
+    by_namespace: dict[Path, list[str]] = {}
+    for pid in filter(str.isdecimal, list_names(Path("/proc"))):
         with suppress(OSError):
-            found.setdefault(os.readlink(f"/proc/{pid}/ns/mnt"), []).append(pid)
-    return list(found.values())
+            namespace = Path(f"/proc/{pid}/ns/mnt").readlink()
+            by_namespace.setdefault(namespace, []).append(pid)
+    return list(by_namespace.values())
 
 
 def _namespaces(device: str, directory: str) -> Iterator[tuple[list[str], bool]]:

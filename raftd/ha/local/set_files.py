@@ -6,8 +6,10 @@ If the disk hangs, the discovery continues with what was read before, and is rep
 from __future__ import annotations
 
 import math
+from contextlib import suppress
 
 from raftd.ha.base.background import IO_TIMEOUT_S
+from raftd.ha.base.strict_files import Unreadable
 from raftd.ha.base.wait import Wait
 from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
@@ -30,14 +32,14 @@ class SetFiles:
         """Maps a unit to the units whose files mention it: see `Files.hints`."""
         self.others: _Sets = {}
         """The saved members of this host's other sets, by their elected units."""
-        self.members = files.members()
+        self.members = files.initial_members()
         """The saved members of this set."""
         self.is_enabled = False
         """Whether this set's agent starts at boot."""
         self._generation: int | None = None
         """`Files.generation` when `hints` was read. None until the first `read` has succeeded."""
         self.has_timed_out = False
-        """The last `read`, or the `save` after it, did not finish in time."""
+        """The last `read`, or the `save` after it, did not finish in time, or the `read` failed."""
 
     def read(self, wait: Wait, generation: int) -> None:
         """Read the files. `generation` is a number that changes whenever systemd is reloaded.
@@ -47,10 +49,14 @@ class SetFiles:
         files = self._files
         # Scanning all unit files is expensive, so it is repeated only after a reload of systemd.
         known_hints = self.hints if generation == self._generation else None
+        known_members = self.members
 
         def read_files() -> tuple[_Hints, _Sets, list[SetUnit], bool]:
             hints = files.hints() if known_hints is None else known_hints
-            return hints, files.other_sets(), files.members(), files.is_enabled()
+            members = known_members
+            with suppress(Unreadable):  # `save` replaces this set's own file.
+                members = files.members()
+            return hints, files.other_sets(), members, files.is_enabled()
 
         is_first = self._generation is None
         timeout_s = math.inf if is_first else IO_TIMEOUT_S
@@ -58,8 +64,10 @@ class SetFiles:
             try:
                 results = self._host.etc.call(read_files, wait, timeout_s)
                 break
-            except OSError:
+            except OSError as error:
                 self.has_timed_out = True
+                if isinstance(error, Unreadable):
+                    self._host.report_status(f"cannot examine this host's other sets: {error}")
             if not is_first:
                 return
             wait()

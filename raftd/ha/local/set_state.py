@@ -11,7 +11,9 @@ the agent keeps its lease's deadline.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 
+from raftd.ha.base.strict_files import Unreadable
 from raftd.ha.base.wait import Wait
 from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
@@ -35,7 +37,9 @@ class SetState:
         self.members = members
         self.units: dict[str, Unit] = {}
         """The state of each member as systemd last reported it. Empty until the first query."""
-        self.storage = Storage(files.storage_units())
+        self.storage = Storage()
+        with suppress(Unreadable):  # The discovery finds the storage, and replaces the file.
+            self.storage = Storage(files.storage_units())
         self.helper_units: dict[str, Unit] = {}
         """Like `units`, for the storage helpers."""
         self._short_lived: set[str] = set()

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from raftd.ha.base.background import IO_TIMEOUT_S
+from raftd.ha.base.strict_files import Unreadable
 from raftd.ha.base.text import clean
 from raftd.ha.base.wait import Wait
 from raftd.ha.local.command import Command
@@ -68,7 +69,10 @@ class SharedDisks:
         inside = tuple(f"{directory}/" for directory in self._set_directories())
         outside = []
         for disk in sorted(self._mounted()):
-            _, directories = self._host.mounts_of(self._runner.source_of(disk))
+            try:
+                _, directories = self._host.mounts_of(self._runner.source_of(disk))
+            except Unreadable:
+                return  # The previous result stays.
             others = [path for path in directories if not f"{path}/".startswith(inside)]
             if not self._is_of_host(others, wait):
                 outside += others
@@ -87,7 +91,11 @@ class SharedDisks:
         such as that of a btrfs subvolume, is the host's own, and does not count."""
         places = {}
         for disk in disks:
-            device, directories = self._host.mounts_of(self._runner.source_of(disk))
+            try:
+                device, directories = self._host.mounts_of(self._runner.source_of(disk))
+            except Unreadable as error:
+                places[disk] = f"as far as is known: {error}"
+                continue
             if not device:
                 continue
             if self._is_of_host([path for path in directories if path != mount_point(disk)], wait):

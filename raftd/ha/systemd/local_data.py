@@ -6,7 +6,8 @@ installation, and an append-only file could be a log, so these two count only be
 No other file system is accessed. A process's files in /proc can nevertheless wait for its locks.
 """
 
-# ruff: noqa: PTH115, PTH116, PTH120 - pathlib would cost each agent 0.6 MB
+# ruff: noqa: PTH115, PTH116, PTH120
+# The agent polls many paths in /proc and /sys, and a Path for each would cost it CPU time.
 
 from __future__ import annotations
 

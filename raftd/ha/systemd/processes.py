@@ -4,7 +4,8 @@ The files stat, environ and fd of a process wait for its locks, which it can hol
 system hangs. `stop_commands` and `users_of` read such files, so they belong in a `Background`.
 """
 
-# ruff: noqa: PTH110, PTH112, PTH115, PTH123 - pathlib would cost each agent 0.6 MB
+# ruff: noqa: PTH110, PTH112, PTH115, PTH123
+# The agent polls many paths in /proc and /sys, and a Path for each would cost it CPU time.
 
 from __future__ import annotations
 

@@ -64,6 +64,7 @@ def test_maintenance_mode_has_no_deadline_even_before_it_is_saved_to_disk(files,
     assert deadline_in(tmp_path) == math.inf
     files.save_hold(9)
     successor = real_files(tmp_path)
+    assert successor.recover_hold() == 9
     successor.save_lease(SavedLease(7, 110, SHORT), permits=True)
     assert deadline_in(tmp_path) == math.inf
     successor.mark_held(is_held=False)

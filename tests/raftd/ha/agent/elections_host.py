@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from raftd.ha.base.background import Background
+from raftd.ha.base.strict_files import Unreadable
 from raftd.ha.local.command import Command
 from raftd.ha.local.contained import ContainedCommand
 from raftd.ha.local.crashes import JournalQuery
@@ -264,6 +267,8 @@ class FakeFiles(Files):
         self._held = self._members = None
         self.holder = ""
         self.is_full = False
+        self.unreadable = set()
+        """Which of the files "hold" and "holder" cannot be read."""
         self.reloads = 1
         self.reboot()
 
@@ -338,10 +343,18 @@ class FakeFiles(Files):
         return True
 
     def mark_held(self, *, is_held):
-        pass
+        self._is_held = is_held
+
+    def has_deadline(self):
+        return self._memory is not None and self._memory.until is not None and not self._is_held
+
+    def _read(self, suffix):
+        use_disk(self._machine)
+        if suffix in self.unreadable:
+            raise Unreadable(Path(f"{self._name}.{suffix}"), "Input/output error")
 
     def hold(self):
-        use_disk(self._machine)
+        self._read("hold")
         return self._held
 
     def save_hold(self, lease):
@@ -349,7 +362,7 @@ class FakeFiles(Files):
         self._held = lease
 
     def remote_hold(self):
-        use_disk(self._machine)
+        self._read("holder")
         return self.holder
 
     def save_remote_hold(self, text):

@@ -83,7 +83,7 @@ def test_only_the_running_units_that_require_a_disk_are_stopped_with_it():
 def test_the_processes_are_not_listed_while_the_host_has_the_mount(monkeypatch):
     mount = Mount("1", "8:16", "/", "/srv", True, "ext4", "/dev/sdb")
     monkeypatch.setattr(disk_processes, "read_mounts", lambda: [mount])
-    monkeypatch.setattr(namespaces, "names_in", lambda _: pytest.fail("/proc was listed"))
+    monkeypatch.setattr(namespaces, "list_names", lambda _: pytest.fail("/proc was listed"))
     assert mounts_of("/dev/sdb") == ("8:16", ("/srv",))
 
 

@@ -1,0 +1,73 @@
+"""An agent that cannot read the records of maintenance mode, in virtual time."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
+from raftd.workloads.status import Status
+from tests.raftd.ha.agent.elections import make_world
+from tests.raftd.ha.agent.steps import held_world, resume, starts, three
+
+__all__ = ["held_world", "make_world", "three"]
+
+
+def test_an_agent_that_cannot_read_its_hold_leaves_the_service_alone(world):
+    holder = world["node1"]
+    world.least = 1
+    holder.kill_elect(restart=False)
+    holder.cut()
+    world.run(20)
+    holder.files.unreadable = {"hold"}
+    holder.elect()
+    with pytest.raises(Failure, match=r"app\.service\.hold.*neither started nor stopped") as raised:
+        world.run(10)
+    assert raised.value.code == ExitCode.REFUSED
+
+    holder.files.unreadable = set()
+    holder.heal()
+    holder.elect()
+    world.run(10)
+    assert (world.states()["node1"], starts(world)) == (Status.HELD, 1)
+
+
+def test_a_holder_that_cannot_read_its_hold_keeps_its_service_and_its_deadline(three):
+    world = three()
+    holder = world["node1"]
+    holder.files.unreadable = {"hold"}
+    holder.kill_elect()
+    world.run(20)
+    assert (world.running(), starts(world)) == (["node1"], 1)
+    assert any("app.service.hold" in line for line in holder.said)
+    holder.cut()
+    world.run(20)
+    assert world.running() in (["node2"], ["node3"])
+
+
+def test_a_standby_that_cannot_read_a_remote_hold_starts_nothing_after_a_restore(world):
+    standby = world["node2"]
+    standby.files.unreadable = {"holder"}
+    world["node3"].stop_elect()
+    standby.kill_elect(restart=False)
+    world["node1"].cut()
+    world.do(world.nodes.replace_cluster)
+    standby.elect()
+    world.run(12)
+    assert "cannot read app.service.holder" in world.states()["node2"]
+    standby.files.unreadable = set()
+    world.run(5)
+    assert "node1 held it before the restore" in world.states()["node2"]
+    assert starts(world) == 1
+
+
+def test_a_standby_is_eligible_again_when_the_remote_hold_becomes_readable(world):
+    standby = world["node2"]
+    resume(world)
+    standby.files.unreadable = {"holder"}
+    standby.kill_elect()
+    world.run(5)
+    assert Status.of(world.states()["node2"]) is Status.CANNOT_START
+    standby.files.unreadable = set()
+    world.run(5)
+    assert (world.states()["node2"], standby.files.holder) == (Status.WAITS, "")
