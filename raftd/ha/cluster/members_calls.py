@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from raftd.client.calls import Call, Parameters
+from raftd.client.call import Call, Parameters
 from raftd.client.protocol import NODE
 from raftd.ha.cluster.node_calls import field_as, reply_as
 from raftd.reports import ChangeReport

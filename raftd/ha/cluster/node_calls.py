@@ -10,7 +10,7 @@ from typing import TypeVar
 
 import msgspec
 
-from raftd.client.calls import Call, Parameters
+from raftd.client.call import Call, Parameters
 from raftd.client.protocol import NODE, SNAPSHOTS, daemon_timeout_ms
 from raftd.reports import ClusterStatus, MemberEvents, Metric, SnapshotInfo
 
