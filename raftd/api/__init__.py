@@ -21,7 +21,7 @@ leases/
     sessions, renewer, session_files    leases that the node renews for a local client
     locks, lock_queue, waiters          lock queues
 auth/
-    clients, client_list, outdated_members              accounts and their rights
+    clients, client_list                                accounts and their rights
     logins, login_queue, recent_logins, password_hash   passwords and tokens
     publishing, lost_runs                               what each node announces to the others
     bundle                                              the CAs that etcd clients must trust

@@ -45,7 +45,7 @@ class Api:
         self.watches = Watches(node)
         self.leases = Leases(node, self.store, files=files)
         self.intervals = Intervals(node, self.store, self.watches)
-        self.remote_leases = RemoteLeases(node, self.leases, self.intervals, SystemRandom())
+        self.remote_leases = RemoteLeases(node, self.leases, SystemRandom())
         self.locks = Locks(node, self.store, self.watches)
         self.endpoints = Endpoints(node, self.store, urls)
         self.exports = Exports(node)

@@ -140,22 +140,6 @@ class Call(ABC):
             seconds = int(match[1]) * _SECONDS[match[2]]
             self.deadline = self.port.scheduler.now + seconds
             self.timeout = min(self.timeout, seconds)
-        if self.method.needs_store and not self.api.endpoints.is_upgraded:
-            self.spawn(self._begin_when_upgraded)
-        else:
-            self._begin()
-
-    async def _begin_when_upgraded(self) -> None:
-        """Wait for the feature level that the etcd API needs, then begin the call.
-
-        A new cluster needs a moment to reach it, and clients started with it should not fail."""
-        with trio.move_on_after(self.timeout):
-            await self.api.endpoints.until_upgraded()
-            self.port.scheduler.soon(self._begin)
-            return
-        self.end(status.NOT_CAPABLE if self.api.endpoints.leader else status.NO_LEADER)
-
-    def _begin(self) -> None:
         if self.needs_leader and self.api.endpoints.leader is None:
             self.end(status.NO_LEADER)
         elif self.method.kind is Kind.STREAM:

@@ -202,7 +202,7 @@ def _if_small(call: Call, proceed: Callable[[], object]) -> None:
 def _refuse(call: Call, why: Status) -> None:
     if call.method.handler is watch:
         handler = partial(_refuse_watches, why)
-        call.method = msgspec.structs.replace(call.method, handler=handler, needs_store=False)
+        call.method = msgspec.structs.replace(call.method, handler=handler)
         call.begin()
     else:
         call.end(why)

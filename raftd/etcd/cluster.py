@@ -8,13 +8,13 @@ from contextlib import suppress
 import msgspec
 
 from raftd.api.kv.endpoints import Endpoint
-from raftd.config.settings import InvalidSetting
 from raftd.config.urls import Url, parse_url
 from raftd.etcd import status
 from raftd.etcd.call import Call
 from raftd.etcd.messages import Message, pb
 from raftd.etcd.status import Failure, Grpc, Status
 from raftd.http.connection import Client
+from raftd.setting_table import InvalidSetting
 from raftd.wire import address
 
 

@@ -57,7 +57,7 @@ class FastPath:
         if self._gets >= MAX_GETS or not _asks_only_for(key, request) or key.startswith(HIDDEN):
             return False
         if caller.rights is not None:
-            self._intervals.check_level()
+            self._intervals.check_member()
             check(caller, Action.READ, key)  # check now, or a denial would fail the whole group
         if not self._gathered:
             self._port.scheduler.soon(self._read)

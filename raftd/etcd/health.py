@@ -10,7 +10,6 @@ import msgspec
 import trio
 
 from raftd.errors import CallFailed
-from raftd.etcd import status
 from raftd.etcd.call import Call
 from raftd.etcd.gateway import JSON
 from raftd.etcd.messages import Message, pb
@@ -31,7 +30,7 @@ async def _read(call: Call, *, stale: bool) -> str:
         await endpoints.probe(stale=stale, caller=call.caller, timeout=call.timeout)
     except CallFailed as error:
         return f"RANGE ERROR:{error}"
-    return "" if stale or endpoints.is_upgraded else status.NOT_CAPABLE.text
+    return ""
 
 
 async def _corruption(call: Call) -> str:

@@ -35,6 +35,6 @@ class Method(msgspec.Struct, frozen=True):
     handler: Callable[..., Any]
     kind: Kind = Kind.TASK
     needs_store: bool = True
-    """Calls wait until the cluster has reached the feature level that the etcd API needs."""
+    """Whether the method uses the store, so that a node that is out of service refuses it."""
     writes: bool = False
     """The request can be a large write, so it passes through the `Gate`."""

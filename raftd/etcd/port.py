@@ -85,7 +85,6 @@ class Port:
     async def serve(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Serve until cancelled. Raises CannotListen, CredentialsError, StorageError."""
         async with trio.open_nursery() as nursery:
-            # First, because raftd 0.5.0 relays only one unknown finding code for each member.
             self.api.health.add_source(self.listener.facts)
             await self.admission.start(nursery)
             nursery.start_soon(self.callers.keep_tokens)

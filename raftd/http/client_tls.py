@@ -21,6 +21,8 @@ class ClientTls(Tls):
 
     If certificates are `optional`, it also accepts a client that presents none."""
 
+    MINIMUM_VERSION = ssl.TLSVersion.TLSv1_2  # as in etcd
+
     def __init__(
         self, credentials: Credentials, listed: dict[bytes, str], *, optional: bool = False
     ) -> None:

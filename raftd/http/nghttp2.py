@@ -134,9 +134,8 @@ def options() -> c_void_p:
     # HTTP's rules for headers would refuse etcd's Go clients: some send a URL as :authority.
     for name in ("no_auto_window_update", "no_closed_streams", "no_http_messaging"):
         _function(f"option_set_{name}", c_int, result=None)(made, 1)
-    name = "option_set_stream_reset_rate_limit"
-    if hasattr(_library, f"nghttp2_{name}"):
-        _function(name, c_uint64, c_uint64, result=None)(made, RESETS_AT_ONCE, RESETS_A_SECOND)
+    set_limit = _function("option_set_stream_reset_rate_limit", c_uint64, c_uint64, result=None)
+    set_limit(made, RESETS_AT_ONCE, RESETS_A_SECOND)
     return made
 
 

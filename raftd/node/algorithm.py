@@ -26,9 +26,6 @@ from raftd.raft.read_index import Witness
 from raftd.raft.update import Update
 from raftd.raft.view import View
 from raftd.scheduler.scheduler import Call, Scheduler
-from raftd.state_machine import features
-
-_NO_WITNESS = Witness("", 0, 0)
 
 
 class Algorithm:
@@ -93,11 +90,6 @@ class Algorithm:
     def rank(self, ranks: Mapping[str, int]) -> None:
         self._raft.rank(ranks)
 
-    def reached_level(self, level: int) -> None:
-        """Enable what the algorithm may use now that the state has reached this feature level."""
-        if level >= features.RELEASE_0_3:
-            self._raft.use_shortcuts()
-
     def read_index(self, witness: Witness | None, *, needs_index: bool) -> int:
         """Request a read index, and return the ticket for the result. Raises NotLeader."""
         ticket = self._raft.read_index(trio.current_time(), witness, needs_index=needs_index)
@@ -119,8 +111,7 @@ class Algorithm:
         self.changed()
 
     def witness(self) -> Witness:
-        """Return this node's witness, or one with term 0 if the cluster cannot use them yet."""
-        return self._raft.witness() if self.state.has_shortcuts else _NO_WITNESS
+        return self._raft.witness()
 
     def transfer_leadership(
         self, target: str | None, reason: str = "transfer", *, resign: bool = False

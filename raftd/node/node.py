@@ -38,12 +38,11 @@ from raftd.node.applying.upkeep import Upkeep
 from raftd.node.clock import Clock
 from raftd.node.core import Core, NodeSettings
 from raftd.node.diagnosis.examination import Examination
-from raftd.node.events.event import Record
 from raftd.node.events.gathering import Gathering
 from raftd.node.events.recorder import Recorder
 from raftd.node.health import Health
 from raftd.node.integrity.comparison import Comparison
-from raftd.node.integrity.monitor import Integrity, OnProgress, VerificationReport
+from raftd.node.integrity.monitor import Integrity, OnProgress
 from raftd.node.integrity.repair import Repair
 from raftd.node.keys.keyring import KeyStore
 from raftd.node.keys.keys import Keys
@@ -70,7 +69,15 @@ from raftd.raft.changes import Change
 from raftd.raft.log import EntryType
 from raftd.raft.raft import Raft
 from raftd.raft.state import LEADER, Role
-from raftd.reports import ChangeReport, ClusterStatus, LogEntry, LogInfo, SnapshotInfo
+from raftd.reports import (
+    ChangeReport,
+    ClusterStatus,
+    LogEntry,
+    LogInfo,
+    MemberEvents,
+    SnapshotInfo,
+    VerificationReport,
+)
 from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Scheduler
 from raftd.state_machine.state_hash import context_of
@@ -336,12 +343,12 @@ class Node:
 
     def shared_settings(self) -> shared.Values:
         """Return this node's values of the settings that must be equal on all members."""
-        return shared.of_node(self.core.settings)
+        return self.core.settings.shared
 
     async def status(self, *, timeout: float) -> ClusterStatus:
         return await self.status_view.cluster(timeout=timeout)
 
-    async def events(self, timeout: float) -> list[Record]:
+    async def events(self, timeout: float) -> list[MemberEvents]:
         return await self._events.records(timeout)
 
     def report(self) -> NodeReport:

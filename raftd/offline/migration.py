@@ -81,9 +81,7 @@ class _Migration:
     def _mark_migrated(self) -> None:
         document = self._found.document
         if not document.migrated:
-            first_release = self._origin.first_release
-            marked = msgspec.structs.replace(document, migrated=True, first_release=first_release)
-            self._stopped.directory.store(marked)
+            self._stopped.directory.store(msgspec.structs.replace(document, migrated=True))
 
     def _advance(self, machine: SqliteState, index: int) -> None:
         file = self._found.snapshot_file

@@ -15,11 +15,12 @@ import msgspec
 import raftd
 from raftd.config import say
 from raftd.exit_status import ExitStatus
+from raftd.http.own_certificate import keep_authority
 from raftd.node.applying import restoring
 from raftd.node.keys import tokens
 from raftd.node.keys.keyring import Keyring, KeyStore
 from raftd.node.peers.old_voters import OldVoters
-from raftd.offline import founding, membership, offline, old_cluster, origin, replacing
+from raftd.offline import founding, membership, offline, old_cluster, origin, replacing, salvage
 from raftd.offline.clients import print_clients
 from raftd.offline.inspect import DIRECTORY
 from raftd.offline.repair import digest as digest_of
@@ -90,9 +91,6 @@ def recover(
     If DIR has the only copy of the data and `raftd repair` cannot repair it, save its keys with
     --to FILE --stale, and run `raftd restore FILE`.
     """
-    # The daemon does not need this module, and DIR's owner may be unable to read it.
-    from raftd.http.own_certificate import keep_authority  # noqa: PLC0415
-
     offline.reject_stdout(file)
     if is_stale:
         _save_stale(directory, file)
@@ -127,8 +125,6 @@ def recover(
 
 
 def _save_stale(directory: Path, file: Path | None) -> None:
-    from raftd.offline import salvage  # noqa: PLC0415 - the daemon does not need it
-
     if file is None:
         say.fail("--stale only writes a backup; add --to FILE", ExitStatus.USAGE)
     with (

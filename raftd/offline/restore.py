@@ -151,7 +151,7 @@ def _restore_with_tokens(
     force: bool,
 ) -> None:
     """Create a cluster with this node as its only voter, and without the old certificates."""
-    from raftd.offline import restore_tokens  # noqa: PLC0415 - the daemon does not need it
+    from raftd.offline import restore_tokens  # noqa: PLC0415 - it loads raftd.client
 
     with offline.exit_statuses(), offline.open_input(file) as opened:
         source = open_source(opened, config, given, keep_leases=keep_leases)

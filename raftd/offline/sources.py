@@ -15,6 +15,7 @@ from raftd.exit_status import ExitStatus
 from raftd.node.peers.old_voters import OldVoters
 from raftd.offline import founding, offline, old_cluster
 from raftd.offline.clients import print_clients
+from raftd.offline.etcd import bbolt
 from raftd.state_machine import copies, database
 from raftd.state_machine.errors import CorruptState
 from raftd.state_machine.kv import leases
@@ -45,8 +46,6 @@ def open_source(
 ) -> Source:
     """Detect the format of `file`, and return its source. `given` is the value of --members.
     Raises InvalidBackup or OSError, and exits if the options do not fit the format."""
-    from raftd.offline.etcd import bbolt  # noqa: PLC0415 - the daemon does not need it
-
     if not (file.seekable() and bbolt.is_bbolt_file(file)):
         source = BackupSource(file)
         if keep_leases:

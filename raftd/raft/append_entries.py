@@ -79,7 +79,7 @@ def _max_in_flight(state: State, progress: Progress) -> int:
     """Return how many requests may be in flight. A few small entries get a higher limit, so that
     they do not wait for the round trip of earlier ones."""
     settings, log, saved = state.settings, state.log, progress.match_index
-    is_few = state.has_shortcuts and log.last_index - saved <= overlap.SMALL_BATCH
+    is_few = log.last_index - saved <= overlap.SMALL_BATCH
     if is_few and log.bytes_above(saved) <= settings.max_append_bytes >> progress.halvings:
         return settings.max_in_flight + overlap.MAX_ROUNDS
     return settings.max_in_flight

@@ -61,7 +61,7 @@ class Configuration(msgspec.Struct, frozen=True):
     promotions: Mapping[str, str] = {}
     revoked: str = ""
     own_keys: Mapping[str, MemberKeys] | msgspec.UnsetType = msgspec.UNSET
-    """Read `keys` instead. It is not encoded if unset, because raftd 0.1 does not know it."""
+    """Read `keys` instead. It is not encoded if unset, so that old entries keep their encoding."""
 
     @property
     def keys(self) -> Mapping[str, MemberKeys]:

@@ -48,7 +48,7 @@ class AppendEntriesRequest(
     request_id: Counter
     entries: tuple[Entry, ...] = ()
     promise: Counter = 0
-    """See promises.py. From feature level 3 on."""
+    """See promises.py."""
 
 
 class AppendEntriesResponse(msgspec.Struct, frozen=True, tag="append!", omit_defaults=True):

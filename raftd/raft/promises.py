@@ -22,7 +22,7 @@ def may_give(state: State, peer: str) -> bool:
     """Return whether `peer` and the leader are a majority that may use promises. They are not
     during a membership change, or if `peer` is a learner, or with four or more voters."""
     index, members = state.configurations[-1]
-    if not state.has_shortcuts or peer not in state.progress:
+    if peer not in state.progress:
         return False
     if index > state.commit_index or members.is_joint:
         return False

@@ -178,10 +178,6 @@ class Raft:
         """Choose whether updates contain notes of level debug. By default they do."""
         self.state.has_details = wanted
 
-    def use_shortcuts(self) -> None:
-        """Record that all members support witnesses, promises and overlapping rounds."""
-        self.state.has_shortcuts = True
-
     def read_index(
         self, now: float, witness: Witness | None = None, *, needs_index: bool = True
     ) -> int:

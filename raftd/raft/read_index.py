@@ -44,8 +44,7 @@ def send_round(state: State, now: float) -> None:
     if not state.reads:
         return
     rounds = {read.required_id for read in state.reads} - {NO_ROUND}
-    most = overlap.MAX_ROUNDS if state.has_shortcuts else 1
-    if state.reads[-1].required_id == NO_ROUND and len(rounds) < most:
+    if state.reads[-1].required_id == NO_ROUND and len(rounds) < overlap.MAX_ROUNDS:
         rounds.add(state.next_request_id)
         for read in state.reads:
             read.required_id = min(read.required_id, state.next_request_id)

@@ -158,8 +158,6 @@ class State:
         """A member has said that this server was removed."""
         self.contradiction: str | None = None
         """Describes an entry of a leader that differs from a committed entry of this server."""
-        self.has_shortcuts = False
-        """Whether all members support witnesses, promises and overlapping rounds."""
         self.promise = (0, 0)
         """Term and index of the newest promise that this server has got: see promises.py."""
         # candidates

@@ -85,9 +85,6 @@ class View(Protocol):
     def term_start_index(self) -> int: ...
 
     @property
-    def has_shortcuts(self) -> bool: ...
-
-    @property
     def promised_index(self) -> int: ...
 
     @property

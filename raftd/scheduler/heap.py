@@ -18,4 +18,4 @@ def moved(size: int) -> None:
     _bytes += size
     if _bytes >= _TRIM_BYTES:
         _bytes = 0
-        getattr(ctypes.CDLL(None), "malloc_trim", bool)(0)
+        ctypes.CDLL(None).malloc_trim(0)

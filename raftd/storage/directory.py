@@ -120,7 +120,7 @@ class NodeDocument(msgspec.Struct, frozen=True):
     because 0.1.0 rejects a directory of format 3, but would delete a state of that format.
 
     `migrated` is set once raftd.offline.migration has nothing to do here. 0.1.0 ignores the field
-    and drops it when it starts. `first_release` means that the data came from the first release.
+    and drops it when it starts.
     """
 
     identity: Identity
@@ -129,7 +129,6 @@ class NodeDocument(msgspec.Struct, frozen=True):
     lost: tuple[int, int] | None = None
     format: int = 1
     migrated: bool = False
-    first_release: bool = False
 
 
 class PeersDocument(msgspec.Struct, frozen=True):

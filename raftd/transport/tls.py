@@ -47,6 +47,8 @@ class Tls:
     After a change, `accepts` decides which connections may stay open.
     """
 
+    MINIMUM_VERSION = ssl.TLSVersion.TLSv1_3
+
     def __init__(self, credentials: Credentials | None, own_key: OwnKey | None) -> None:
         """Raises CredentialsError."""
         self.trust = Trust()
@@ -90,7 +92,7 @@ class Tls:
 
     def _new_context(self, protocol: int, mode: ssl.VerifyMode) -> ssl.SSLContext:
         context = ssl.SSLContext(protocol)
-        context.minimum_version = ssl.TLSVersion.TLSv1_2  # raftd 0.1 has no other
+        context.minimum_version = self.MINIMUM_VERSION
         context.check_hostname = False
         context.verify_mode = mode
         # A resumed session shows no certificates, and a renegotiation could show others.

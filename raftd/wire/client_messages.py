@@ -28,7 +28,6 @@ class ForwardRequest(msgspec.Struct, frozen=True, tag="forward?", omit_defaults=
 
     They may enter the log only in this `term`. `run` is the sender's incarnation. In each run, the
     sender numbers its batches. It resends a batch, with the same number, if there is no response.
-    The last two fields are used from feature level 3 on.
     """
 
     term: Counter
@@ -48,12 +47,12 @@ class ForwardResponse(msgspec.Struct, frozen=True, tag="forward!", omit_defaults
     promise: Counter = 0
     no_space: Annotated[tuple[Counter, ...], msgspec.Meta(max_length=MAX_FORWARDED)] = ()
     """The positions of the commands that were refused for lack of space, and are not in the log.
-    0.6.0 ignores this field, so their results are refusals too."""
+    Their results are empty."""
 
 
 class ReadIndexRequest(msgspec.Struct, frozen=True, tag="read?", omit_defaults=True):
-    """A follower asks the leader for a read index (thesis 6.4). From feature level 3 on, the last
-    two fields make it the witness of its reads (raftd.raft.read_index)."""
+    """A follower asks the leader for a read index (thesis 6.4). The last two fields make it the
+    witness of its reads (raftd.raft.read_index)."""
 
     timeout_ms: Counter
     term: Counter = 0
@@ -78,7 +77,7 @@ class KeepAliveRequest(msgspec.Struct, frozen=True, tag="alive?", omit_defaults=
     client: str = ""
     entry_revision: Counter | None = None
     """The leader refuses the request unless the entry of the remote `client` has this revision.
-    0: there is no entry to check. None: the sender has not applied feature level 4."""
+    0: there is no entry to check. None: the sender runs 0.7.0, and is below feature level 4."""
 
 
 class KeepAliveResponse(msgspec.Struct, frozen=True, omit_defaults=True, tag="alive!"):
@@ -89,7 +88,7 @@ class KeepAliveResponse(msgspec.Struct, frozen=True, omit_defaults=True, tag="al
     closed: tuple[tuple[Counter, str], ...]
     chosen: tuple[tuple[Counter, Counter], ...] = ()
     """Live leases whose id a client has chosen, with their TTLs. The sender may know an earlier
-    lease by that id. There are none before feature level 2."""
+    lease by that id."""
 
 
 SessionsAction = Literal["renew", "ask", "refuse", "list", "announce"]
@@ -105,7 +104,7 @@ class RelayedRead(msgspec.Struct, frozen=True):
 
 
 class SessionsRequest(msgspec.Struct, frozen=True, omit_defaults=True, tag="sessions?"):
-    """A request about direct leases (raftd.node.sessions), from feature level 4 on.
+    """A request about direct leases (raftd.node.sessions).
 
     renew       Renew `ids`, with the grace period if `grace` is set.
     ask         Report the ages of `ids`.
@@ -121,7 +120,7 @@ class SessionsRequest(msgspec.Struct, frozen=True, omit_defaults=True, tag="sess
     grace: bool = False
     silences_ms: tuple[tuple[Counter, Counter], ...] = ()
     final_ages_ms: tuple[tuple[Counter, int], ...] = ()
-    """With "list": lease IDs with their raftd.node.sessions.evidence. raftd 0.4.0 ignores both."""
+    """With "list": lease IDs with their raftd.node.sessions.evidence."""
     relayed_read: RelayedRead | None = None
     """With "list": see raftd.node.sessions.read_relay."""
 
@@ -135,7 +134,7 @@ class SessionsResponse(msgspec.Struct, frozen=True, omit_defaults=True, tag="ses
     lost: tuple[tuple[Counter, str], ...] = ()
     ages_ms: tuple[int, ...] = ()
     """For "ask" and "refuse": the time since the last renewal of each id. It is negative during a
-    grace period. raftd 0.4.0 neither sends nor reads the remaining fields."""
+    grace period."""
     heard_ms: tuple[int | None, ...] = ()
     """For "ask": the ages without the renewal that a voter assumes when it starts. None if there
     has been no other renewal in its `uptime_ms`."""
@@ -145,12 +144,11 @@ class SessionsResponse(msgspec.Struct, frozen=True, omit_defaults=True, tag="ses
     final_ages_ms: tuple[int | None, ...] = ()
     """For "refuse": the final age that the voter remembers for each id."""
     starting_incarnation: Counter | None = None
-    """For "list": the voter's incarnation, while it waits for its first read. Releases before
-    0.7.0 neither send nor read it."""
+    """For "list": the voter's incarnation, while it waits for its first read."""
 
 
 class AgeRequest(msgspec.Struct, frozen=True, tag="age?"):
-    """Ask how long ago this lease was renewed. From feature level 2 on."""
+    """Ask how long ago this lease was renewed."""
 
     id: Counter
     granted: Counter
@@ -194,8 +192,7 @@ HandoverResult = Literal["yes", "no", "held"]
 
 
 class ReportRequest(msgspec.Struct, frozen=True, tag="report?", omit_defaults=True):
-    """Ask a node for a report about itself, or for its `events`. raftd 0.1 ignores all fields,
-    0.3.0 those after `events`, 0.6.0 `handover` and `room`, and 0.7.0 `compare`."""
+    """Ask a node for a report about itself, or for its `events`. 0.7.0 ignores `compare`."""
 
     vitals: bool = False
     events: bool = False
@@ -308,8 +305,8 @@ class RosterResponse(msgspec.Struct, frozen=True, tag="roster!"):
 
 
 class CloneRequest(msgspec.Struct, frozen=True, tag="clone?"):
-    """Ask which running instance of the data directory `node_id` responds at its address. From
-    feature level 3 on, and without admission: see raftd.node.peers.clones."""
+    """Ask which running instance of the data directory `node_id` responds at its address. It
+    needs no admission: see raftd.node.peers.clones."""
 
     node_id: bytes
     incarnation: Counter

@@ -2,7 +2,7 @@
 
     offset  size  field       (little-endian, unsigned)
     0       4     magic       b"RAFT"
-    4       1     version     1; 2 is taken: see raftd.node.peers.versions
+    4       1     version     1; 2 is reserved, because 0.7.0 reads it like 1
     5       4     length      bytes of header
     9       ...   header      msgpack: sender, recipient, and the message without its entries
     ...     ...   entries     of an AppendEntriesRequest: their records (record.py), unchanged,

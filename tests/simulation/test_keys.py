@@ -11,8 +11,7 @@ import trio
 
 from raftd.api.admin.keys import MemberKeys
 from raftd.api.base.access import Caller
-from raftd.errors import NotPermitted, Refused
-from raftd.raft import configuration
+from raftd.errors import NotPermitted
 from raftd.raft.changes import AddMember
 from raftd.raft.key_changes import RenewKeys
 from raftd.wire import codec, joining
@@ -122,17 +121,6 @@ def test_a_certificate_is_valid_only_for_one_membership_of_a_name():
         assert await send(own, None) is None
 
     _play(story)
-
-
-def test_own_keys_wait_for_the_feature_level():
-    async def story(stage):
-        stage.world.nodes["n3"].is_left_out = True
-        leader, _ = await stories_keys.nodes(stage)
-        with pytest.raises(Refused, match="or later on all members"):
-            await stories_keys.change(leader, RenewKeys(first=True))
-        assert b"keys" not in configuration.encode(leader.state.configuration)
-
-    _play(story, "authority")
 
 
 async def test_only_administrators_get_tokens_and_renew_keys():

@@ -13,10 +13,16 @@ from raftd.errors import CallFailed, Refused
 from raftd.node.admin.history import SavedState
 from raftd.node.admin.log_view import LogFollower
 from raftd.node.admin.reseeding import Reseeded
-from raftd.node.events.event import Record
-from raftd.node.integrity.monitor import OnProgress, VerificationReport
+from raftd.node.integrity.monitor import OnProgress
 from raftd.node.node import Node
-from raftd.reports import ClusterStatus, LogEntry, LogInfo, SnapshotInfo
+from raftd.reports import (
+    ClusterStatus,
+    LogEntry,
+    LogInfo,
+    MemberEvents,
+    SnapshotInfo,
+    VerificationReport,
+)
 
 log = logging.getLogger("raftd.node")
 
@@ -45,7 +51,7 @@ class Cluster:
         check(caller, Action.STATUS)
         return await self._node.status(timeout=timeout)
 
-    async def events(self, *, caller: Caller, timeout: float) -> list[Record]:
+    async def events(self, *, caller: Caller, timeout: float) -> list[MemberEvents]:
         check(caller, Action.INSPECT)
         return await self._node.events(timeout)
 

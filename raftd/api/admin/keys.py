@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from raftd.api.base.access import Action, Caller, check
-from raftd.config import settings, short_address
+from raftd.config import short_address
 from raftd.errors import Invalid, NoSuchMember, Refused
 from raftd.node.admin.members import checked
 from raftd.node.node import Node
@@ -13,6 +13,7 @@ from raftd.raft.changes import AddMember, ReplaceMember
 from raftd.raft.key_changes import RenewKeys
 from raftd.raft.refusals import no_member
 from raftd.reports import ChangeReport
+from raftd.setting_table import InvalidSetting
 
 
 class MemberKeys:
@@ -34,7 +35,7 @@ class MemberKeys:
             url = short_address.encrypted(change.address)
             change = msgspec.structs.replace(change, address=url)
             checked(change)
-        except (settings.InvalidSetting, Refused) as wrong:
+        except (InvalidSetting, Refused) as wrong:
             raise Invalid(str(wrong)) from None
         if not self._node.has_own_keys:
             raise Invalid(

@@ -9,7 +9,7 @@ import msgspec
 from raftd import pem
 from raftd.api.base.access import Action, Caller, check
 from raftd.api.base.limits import STATUS_TIMEOUT_MS
-from raftd.config import join, settings, shared, short_address
+from raftd.config import join, shared, short_address
 from raftd.errors import Invalid, NoSuchMember, Refused
 from raftd.node.admin.members import checked
 from raftd.node.node import Node
@@ -24,6 +24,7 @@ from raftd.raft.changes import (
 from raftd.raft.key_changes import KeyChange
 from raftd.raft.refusals import no_member
 from raftd.reports import ChangeReport
+from raftd.setting_table import InvalidSetting
 from raftd.wire.address import Address, all_encrypted
 from raftd.wire.address import parse as parse_address
 
@@ -41,7 +42,7 @@ class Members:
         name = change.name
         try:
             change = checked(self._expanded(change))
-        except (settings.InvalidSetting, Refused) as error:
+        except (InvalidSetting, Refused) as error:
             raise Invalid(str(error)) from None
         report = await self._node.change_members(
             change, dry_run=dry_run, force=force, timeout=timeout

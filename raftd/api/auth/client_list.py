@@ -30,7 +30,7 @@ class Client(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fie
 
     A client with neither `certificates` nor a `password` authenticates with a certificate from the
     administrator's own CA that has the client's name. `common_name` allows that in addition to a
-    password. `password` is a hash. raftd 0.2 gives no rights to a client with an unknown field.
+    password. `password` is a hash. A client with an unknown field has no rights.
     """
 
     certificates: tuple[bytes, ...] = ()

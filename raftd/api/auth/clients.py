@@ -16,17 +16,15 @@ from msgspec.structs import replace
 from raftd.api.auth import client_list, password_hash
 from raftd.api.auth.client_list import CLIENTS, MAX_NAME, PORTS, Client, Port, clients_in, is_name
 from raftd.api.auth.logins import Logins
-from raftd.api.auth.outdated_members import outdated_members
 from raftd.api.auth.publishing import POLL_INTERVAL, TIMEOUT, set_key
 from raftd.api.base.access import DAEMON, PREFIX, Action, Caller, check
 from raftd.api.base.rights import Rights
 from raftd.api.kv.endpoints import Endpoints
 from raftd.api.kv.store import Store
 from raftd.config import port_tls, x509
-from raftd.errors import CallFailed, Code, Invalid, Refused
+from raftd.errors import CallFailed, Invalid, Refused
 from raftd.node.node import Node
 from raftd.scheduler.thread_limit import ThreadLimit
-from raftd.state_machine import features
 from raftd.state_machine.kv.commands import Compare, Put, Txn
 from raftd.state_machine.kv.guards import entry_key
 from raftd.state_machine.kv.queries import Item
@@ -118,9 +116,6 @@ class Clients:
                     )
             if done.failed:
                 raise Refused(f'the client "{name}" was modified concurrently; try again')
-            revision = done.revision
-        if stored is not None:
-            warnings += await outdated_members(self._node, name, revision, deadline)
         await _wait_for_ports_to_reload(deadline)
         return client, before, warnings
 
@@ -128,11 +123,6 @@ class Clients:
         """Return the hash of a password. None (keep it) and "" (remove it) are returned as is."""
         if not password:
             return password
-        if features.refusal(features.RELEASE_0_3, self._node.feature_level):
-            raise Refused(
-                "passwords require raftd 0.3.0 or later on all members: see `raftctl status`",
-                code=Code.NOT_UPGRADED,
-            )
         return await self._hashing.in_thread(password_hash.make, password, reusable)
 
     def _refuse_taken(self, client: Client, others: dict[str, Client]) -> None:
@@ -150,16 +140,13 @@ class Clients:
         if port_tls.is_of_peers(client.certificates, self.peers_ca):
             raise Refused(f"this certificate was issued by the members' CA; {remedy}")
 
-    async def remove(self, name: str, *, caller: Caller, timeout: float) -> tuple[bool, list[str]]:
-        """Remove a client. Returns whether it existed, and warnings."""
+    async def remove(self, name: str, *, caller: Caller, timeout: float) -> bool:
+        """Remove a client. Returns whether it existed."""
         check(caller, Action.ADMINISTER)
         deadline = trio.current_time() + timeout
         done = await self._store.delete(entry_key(name), caller=caller, timeout=timeout)
-        warnings = []
-        if done.existed:
-            warnings = await outdated_members(self._node, name, done.revision, deadline)
         await _wait_for_ports_to_reload(deadline)
-        return done.existed, warnings
+        return done.existed
 
     async def listed(self, *, stale: bool, caller: Caller, timeout: float) -> dict[str, Client]:
         check(caller, Action.INSPECT)

@@ -25,10 +25,9 @@ from raftd.api.auth.publishing import RETRY_INTERVAL, TIMEOUT
 from raftd.api.auth.recent_logins import RecentLogins
 from raftd.api.base.access import DAEMON, Caller
 from raftd.api.kv.store import Store
-from raftd.errors import CallFailed, Code, Refused
+from raftd.errors import CallFailed
 from raftd.node.admin import clocks
 from raftd.node.node import Node
-from raftd.state_machine import features
 from raftd.state_machine.kv.commands import Compare, Delete, Put, Txn
 from raftd.state_machine.kv.guards import entry_key
 from raftd.state_machine.kv.queries import Item
@@ -83,10 +82,6 @@ class Logins:
 
     async def issue(self, name: str, client: Client, *, timeout: float) -> str:
         """Return a new token for a client whose password has been verified."""
-        with trio.move_on_after(timeout):  # a cluster that was just restored needs a moment
-            await self._node.until_feature_level(features.RELEASE_0_3)
-        if reason := features.refusal(features.RELEASE_0_3, self._node.feature_level):
-            raise Refused(reason, code=Code.NOT_UPGRADED)
         await self._refresh_clock()
         token = f"raftd.{self._rng.randbytes(32).hex()}".encode()
         login = self._starting_now(name, client.stamp)
@@ -155,7 +150,7 @@ class Logins:
         A token that is renewed meanwhile is left alone. Nothing changes without a majority's time.
         """
         after = None
-        more = self._node.feature_level >= features.RELEASE_0_3  # lower levels have no tokens
+        more = True
         while more:
             page = await self._store.range(
                 TOKENS, limit=_SWEEP_BATCH, after=after, stale=True, caller=_PORT, timeout=TIMEOUT

@@ -1,16 +1,15 @@
 """Password hashing with bcrypt, as in etcd: `make` and `matches`.
 
-Both block for about 60 ms. The first call loads the system's libcrypt, and raises Refused if the
-library is missing.
+Both block for about 60 ms. The first call loads the system's libcrypt.
 """
 
 from __future__ import annotations
 
+import ctypes
 import hmac
 import os
 import re
 from functools import cache
-from typing import Any
 
 from raftd.errors import Invalid, Refused
 
@@ -19,7 +18,6 @@ MAX_BYTES = 72
 COST, MAX_COST = 10, 16
 """Each step doubles the time. COST is etcd's default, and MAX_COST takes seconds."""
 _FORM = re.compile(r"\$2[aby]\$([0-9]{2})\$[./A-Za-z0-9]{53}")
-_LIBRARIES = "libcrypt.so.1", "libcrypt.so.2"
 _SALT_BYTES = 16
 _WORK_BYTES = 32_768  # sizeof(struct crypt_data)
 
@@ -50,14 +48,14 @@ def matches(password: str, hashed: str) -> bool:
 
 def _crypt(password: str, like: str | None) -> str:
     """Hash with the salt and cost of the hash `like`, or with a new salt. Return "" on failure."""
-    library, buffer = _library()
+    library = _library()
     setting = like.encode() if like else None
     if setting is None:
         salt = os.urandom(_SALT_BYTES)
-        output = buffer(_WORK_BYTES)
+        output = ctypes.create_string_buffer(_WORK_BYTES)
         setting = library.crypt_gensalt_rn(b"$2b$", COST, salt, len(salt), output, len(output))
     phrase = password.encode()[:MAX_BYTES]
-    work = buffer(_WORK_BYTES)
+    work = ctypes.create_string_buffer(_WORK_BYTES)
     if not setting:
         return ""
     hashed: bytes | None = library.crypt_rn(phrase, setting, work, len(work))
@@ -65,19 +63,12 @@ def _crypt(password: str, like: str | None) -> str:
 
 
 @cache
-def _library() -> tuple[Any, Any]:
-    """Return libcrypt, whose calls release the GIL, and a function that allocates buffers."""
-    import ctypes  # noqa: PLC0415 - a node without passwords does not need it
-
+def _library() -> ctypes.CDLL:
+    """Return libcrypt, whose calls release the GIL."""
     text = ctypes.c_char_p
     number = ctypes.c_int
-    for name in _LIBRARIES:
-        try:
-            library = ctypes.CDLL(name)
-            library.crypt_rn.argtypes = text, text, text, number
-            library.crypt_gensalt_rn.argtypes = text, ctypes.c_ulong, text, number, text, number
-        except (OSError, AttributeError):
-            continue
-        library.crypt_rn.restype = library.crypt_gensalt_rn.restype = text
-        return library, ctypes.create_string_buffer
-    raise Refused("passwords require libcrypt (libxcrypt); run `apt install libcrypt1`")
+    library = ctypes.CDLL("libcrypt.so.1")
+    library.crypt_rn.argtypes = text, text, text, number
+    library.crypt_gensalt_rn.argtypes = text, ctypes.c_ulong, text, number, text, number
+    library.crypt_rn.restype = library.crypt_gensalt_rn.restype = text
+    return library

@@ -52,8 +52,8 @@ class Caller(msgspec.Struct, frozen=True, dict=True):
     rights: Rights | None = None
     """The prefixes to which a remote client is restricted, or None if it is unrestricted."""
     entry_revision: int = 0
-    """The revision of the client's entry that gave it these rights, or 0 without an entry. From
-    feature level 4 on, its writes and keep-alives are refused once the entry has changed."""
+    """The revision of the client's entry that gave it these rights, or 0 without an entry. Its
+    writes and keep-alives are refused once the entry has changed."""
 
     @classmethod
     def remote(

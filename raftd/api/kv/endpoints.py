@@ -19,7 +19,6 @@ from raftd.errors import Code, Refused
 from raftd.node.admin.reports import NodeReport
 from raftd.node.node import Node
 from raftd.node.timings import BOUNDS
-from raftd.state_machine import features
 from raftd.workloads import keys
 
 MEMBERS = keys.ETCD_MEMBERS.encode()
@@ -53,7 +52,6 @@ class Endpoints:
         self._node = node
         self._store = store
         self._urls = tuple(urls)
-        self._is_upgraded = False
 
     @property
     def cluster_id(self) -> int:
@@ -132,17 +130,6 @@ class Endpoints:
         """The bounds of a histogram, the count of each bucket, and the sum in seconds."""
         histogram = self._node.core.timings.fsync
         return BOUNDS, histogram.counts, histogram.sum
-
-    @property
-    def is_upgraded(self) -> bool:
-        """Whether the cluster has the feature level that remote clients need."""
-        if not self._is_upgraded:
-            self._is_upgraded = self._node.feature_level >= features.RELEASE_0_2
-        return self._is_upgraded
-
-    async def until_upgraded(self) -> None:
-        while not self.is_upgraded:
-            await self._node.core.progressed.park()
 
     def report(self, *, caller: Caller) -> NodeReport:
         check(caller, Action.STATUS)

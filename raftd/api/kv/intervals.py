@@ -1,7 +1,7 @@
 """The store with etcd's operations, on intervals of keys: `Intervals`.
 
-Calls are like those of raftd.api.kv.store, and need feature level 2. Keys under raftd/ do not exist
-here: see raftd.state_machine.kv.intervals.
+Calls are like those of raftd.api.kv.store. Keys under raftd/ do not exist here: see
+raftd.state_machine.kv.intervals.
 """
 
 from __future__ import annotations
@@ -26,7 +26,6 @@ from raftd.errors import Code
 from raftd.node.node import Node
 from raftd.node.requests.lanes import Floor
 from raftd.scheduler.future import Future
-from raftd.state_machine import features
 from raftd.state_machine.kv import compaction, transacting
 from raftd.state_machine.kv.commands import (
     Assign,
@@ -65,25 +64,20 @@ class Intervals:
         self._node = node
         self._store = store
         self._watches = watches
-        self._has_level = False
 
     @property
     def revision(self) -> int:
         """The newest revision that this node has applied, or has returned for a write."""
         return self._store.own_writes.revision
 
-    def check_level(self) -> None:
-        """Raise Refused if this node was removed or the cluster is below feature level 2."""
+    def check_member(self) -> None:
+        """Raise Refused if this node was removed."""
         check_member(self._node)
-        if not self._has_level:
-            if reason := features.refusal(features.RELEASE_0_2, self._node.feature_level):
-                raise errors.Refused(reason, code=Code.NOT_UPGRADED)
-            self._has_level = True
 
     def select(
         self, select: Select, *, stale: bool, caller: Caller, timeout: float
     ) -> PendingResult[Found]:
-        self.check_level()
+        self.check_member()
         key = select.key
         read = self._store.read
         if select == Select(key, b"", select.limit) and not key.startswith(HIDDEN):
@@ -125,7 +119,7 @@ class Intervals:
         """Get all keys with one linearizable read. No key may be under raftd/. Errors are always
         delivered through the answer, never raised immediately."""
         try:
-            self.check_level()
+            self.check_member()
             read = self._store.read
             return read(Several(keys), decode_rows, stale=False, caller=caller, timeout=timeout)
         except errors.CallFailed as error:
@@ -143,7 +137,7 @@ class Intervals:
     ) -> PendingResult[Transacted]:
         """Run a transaction. If no branch writes, it runs as a read and may be `stale`. It also
         fails with OutcomeUnknown if keys were changed but the results cannot be read."""
-        self.check_level()
+        self.check_member()
         validate(txn)
         parts = [*transacting.parts(txn)]
         if not any(isinstance(each, (Assign, Remove)) for each in parts):
@@ -151,7 +145,7 @@ class Intervals:
             stale = stale and max(revisions, default=0) <= self.revision
             return self._store.read(txn, decode_answer, stale=stale, caller=caller, timeout=timeout)
         deletes_interval = any(isinstance(each, Remove) and each.end for each in parts)
-        if deletes_interval and self._node.feature_level >= WideTransaction.feature_level:
+        if deletes_interval:
             txn = WideTransaction(txn.compare, txn.then, txn.otherwise)
         done = self._propose(txn, transacting.reads, caller, timeout)
         return PendingResult(done, lambda result: transacting.outcome(txn, *result))
@@ -161,7 +155,7 @@ class Intervals:
     ) -> PendingResult[Transacted]:
         """Run a transaction on a faster path than `transact`. `then` must be one `Assign` without
         `previous`, and `otherwise` may only read."""
-        self.check_level()
+        self.check_member()
         return PendingResult(
             self._propose(txn, _reads_if_failed, caller, timeout), partial(_put_or, txn)
         )
@@ -203,7 +197,7 @@ class Intervals:
         """Refuse reads and new watches before `revision`. Returns the revision of this change.
 
         A `physical` compaction also erases that history, even if it had been compacted before."""
-        self.check_level()
+        self.check_member()
         erase = partial(trimming.trim, self._store, revision, caller=DAEMON, timeout=timeout)
         erases = physical and revision > 0
         try:
@@ -229,7 +223,7 @@ class Intervals:
     ) -> Watch:
         """Watch an interval, like `Watches.watch`. Events may include the previous value even if
         `previous` is False."""
-        self.check_level()
+        self.check_member()
         check_interval(caller, Action.READ, key, end)
         within("after", after, 0)
         watched = common_prefix(key, end), bool(end)

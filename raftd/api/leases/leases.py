@@ -271,12 +271,11 @@ class Leases:
 
     def _session_grant(self, ttl_ms: int | None, reserve_ms: int) -> LeaseGrant:
         """Return the command that grants the lease of a new session. Raises Invalid."""
-        is_direct = self._node.feature_level >= SessionGrant.feature_level
         if ttl_ms is None:
             ttl_ms = max(SESSION_TTL_MS, self.min_ttl_ms)
         else:
-            ttls.check_session(ttl_ms, reserve_ms, 0 if is_direct else self._election_ms)
-        return SessionGrant(ttl_ms) if is_direct and ttl_ms <= LONG_TTL_MS else LeaseGrant(ttl_ms)
+            ttls.check_session(ttl_ms, reserve_ms)
+        return SessionGrant(ttl_ms) if ttl_ms <= LONG_TTL_MS else LeaseGrant(ttl_ms)
 
     def _revoke_later(self, held: LeaseValidity, caller: Caller) -> None:
         """Revoke the lease in the background. If that fails, the lease expires."""

@@ -9,7 +9,7 @@ import trio
 
 from raftd.api.base.access import Action, Caller, check, check_owner, may_use
 from raftd.api.base.limits import within
-from raftd.api.kv.intervals import Intervals
+from raftd.api.kv.endpoints import check_member
 from raftd.api.kv.store import decode_answer
 from raftd.api.leases.leases import Leases
 from raftd.api.leases.sessions import LeaseValidity
@@ -32,17 +32,16 @@ class TimeLeft(msgspec.Struct, frozen=True):
 class RemoteLeases:
     """All calls raise CallFailed."""
 
-    def __init__(self, node: Node, leases: Leases, intervals: Intervals, rng: Random) -> None:
+    def __init__(self, node: Node, leases: Leases, rng: Random) -> None:
         self._node = node
         self._leases = leases
-        self._check_level = intervals.check_level
         self._rng = rng
 
     async def grant(
         self, ttl_ms: int, lease: int = 0, *, caller: Caller, timeout: float
     ) -> LeaseValidity:
         """Grant a lease with the ID `lease`, or with a random ID if that is 0."""
-        self._check_level()
+        check_member(self._node)
         within("ttl_ms", ttl_ms, 1, MAX_TTL_MS)
         lease = lease or self._rng.getrandbits(52) | _ID_BITS
         return await self._leases.grant_as(lease, ttl_ms, caller=caller, timeout=timeout)
@@ -81,7 +80,7 @@ class RemoteLeases:
     async def _open(
         self, ids: tuple[int, ...] | None, caller: Caller, timeout: float
     ) -> list[queries.Lease]:
-        self._check_level()
+        check_member(self._node)
         check(caller, Action.LEASE)
         found: LeasesFound = decode_answer(await self._read(queries.Leases(ids), caller, timeout))
         return [each for each in found.leases if not each.closed]

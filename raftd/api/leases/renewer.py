@@ -1,7 +1,7 @@
 """`SessionRenewer` renews the sessions of this node and notifies them of the results.
 
 One task keeps all sessions alive. In each tick of the shortest one, it sends at most one renewal to
-the voters, and one keep-alive to the leader for sessions from before feature level 4. While there
+the voters, and one keep-alive to the leader for sessions whose leases are not direct. While there
 is no session, the task does not exist.
 """
 

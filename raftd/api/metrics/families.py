@@ -6,12 +6,9 @@ A released metric keeps its name, labels and meaning. No label contains a key or
 from __future__ import annotations
 
 from itertools import accumulate
-from typing import TYPE_CHECKING
 
 from raftd.node.timings import BOUNDS, Histogram
-
-if TYPE_CHECKING:
-    from raftd.exposition import Metric, Sample
+from raftd.reports import Metric, Sample
 
 HELP = {
     "info": "Always 1. The version label has the raftd version.",

@@ -6,7 +6,6 @@ Only requests and timings are counted as they happen. The rest is looked up when
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 import trio
 
@@ -23,13 +22,10 @@ from raftd.errors import CallFailed
 from raftd.findings import CRITICAL, WARNING
 from raftd.node.node import Node
 from raftd.raft.state import Role
-from raftd.reports import ClusterStatus
+from raftd.reports import ClusterStatus, Metric
 from raftd.state_machine.kv import commands, queries
 from raftd.workloads.condition import Condition
 from raftd.workloads.status import Status
-
-if TYPE_CHECKING:
-    from raftd.exposition import Metric
 
 ROLES = (*(role.value for role in Role), "learner", "removed")
 

@@ -211,9 +211,7 @@ class Degradation:
         waited = self._lag.uncommitted_s
 
         def time_of(name: str) -> float:
-            return found.commit_time(
-                name, backlog_bytes=self._backlog, without=own, unmeasured=self._noticeable
-            )
+            return found.commit_time(name, backlog_bytes=self._backlog, without=own)
 
         better = [name for name in found.reports if FACTOR * time_of(name) < waited]
         name = self._successor(found, better, waited / STALLED)

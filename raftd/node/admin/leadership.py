@@ -33,8 +33,6 @@ from raftd.node.requests.peer_calls import ask, at_leader, attempt
 from raftd.raft import quorum
 from raftd.raft.state import Role
 from raftd.scheduler.future import Future
-from raftd.state_machine import features
-from raftd.state_machine.state_hash import context_of
 from raftd.storage.disk import DiskFull
 from raftd.wire.client_messages import (
     DrainRequest,
@@ -75,9 +73,6 @@ class Leadership:
         """After a transfer has failed, the next one waits until then."""
         self._term, self._leads_since = 0, 0.0
         """The last term in which this node was the leader, and when that began."""
-        self._calls_regularly: dict[str, bool] = {}
-        """For each voter, whether its last report came from a release that calls its leader
-        regularly."""
         self._pause = trio.CancelScope()
         """Cancel this to run the next check immediately."""
         self.drain_changed = trio.lowlevel.ParkingLot()
@@ -136,8 +131,6 @@ class Leadership:
                 if core.raft.handed_over_term == self._term - 1:  # this node was chosen on purpose
                     core.health.backoff.end()
                     core.health.update()
-                if self._may_have_quiet_members:
-                    await self._ask_voters(ASK_TIMEOUT)
             is_due = now >= compare_at
             if is_due:
                 compare_at = now + self._period
@@ -168,17 +161,9 @@ class Leadership:
         return "priority" if self._core.health.rank == 0 else None
 
     def _callers(self) -> set[str]:
-        """Return the members whose requests arrive here, and those that may have none to send."""
+        """Return the members whose requests arrive here."""
         oldest = trio.current_time() - SILENCE * self._timeout
-        callers = {name for name, time in self._peers.called.items() if time >= oldest}
-        if self._may_have_quiet_members:
-            callers |= {name for name in self._state.peers if not self._calls_regularly.get(name)}
-        return callers
-
-    @property
-    def _may_have_quiet_members(self) -> bool:
-        """Whether some members may predate release 0.3.0, and so not call the leader regularly."""
-        return context_of(self._core.machine).level < features.RELEASE_0_3
+        return {name for name, time in self._peers.called.items() if time >= oldest}
 
     async def _rebalance(self, reason: Reason | None, committed: int) -> None:
         """Transfer leadership to the best voter that has applied the entry `committed`, if that
@@ -245,8 +230,6 @@ class Leadership:
         voters = filter(state.configuration.is_voter, state.peers if among is None else among)
         reports = await poll(self._peers, voters, timeout)
         self._core.raft.rank({name: report.rank for name, report in reports.items()})
-        for name, report in reports.items():
-            self._calls_regularly[name] = report.supports >= features.RELEASE_0_3
         return reports
 
     # ---- drained nodes

@@ -46,8 +46,7 @@ from raftd.raft.state import Role
 from raftd.raft.view import View
 from raftd.reports import ChangeReport
 from raftd.scheduler.future import Future
-from raftd.state_machine import features
-from raftd.state_machine.state_hash import context_of
+from raftd.setting_table import InvalidSetting
 from raftd.wire.client_messages import MembersRequest, MembersResponse
 
 RETRY_INTERVAL = 0.1
@@ -73,10 +72,6 @@ class Members:
         would be unsafe, the report says so.
         """
         change = checked(change)
-        if isinstance(change, KeyChange) and self._peers.trusted.roster is None:
-            level = context_of(self._core.machine).level
-            if (too_early := features.refusal(features.RELEASE_0_2, level)) is not None:
-                raise Refused(too_early)
         deadline = trio.current_time() + timeout
         while True:
             try:
@@ -98,9 +93,6 @@ class Members:
             report = await self._ask(change, True, force, deadline)
         except OutcomeUnknown as error:
             raise NoQuorum(str(error)) from error  # a dry run changes nothing
-        if _affects_quorum(change) and report.before.caught_up is None:  # the leader runs 0.6.0
-            excluded = await self._poll_excluded(report.before.answering, deadline)
-            report = with_spares(report, change, excluded)
         if dry_run or _is_refused(report, force):
             return report
         before, _ = self._state.configurations[-1]
@@ -319,6 +311,6 @@ def checked(change: Change) -> Change:
                 return change
             case NewToken() | UseToken() | SetCertificates() | RenewKeys():
                 return change
-    except settings.InvalidSetting as wrong:
+    except InvalidSetting as wrong:
         raise Refused(str(wrong)) from wrong
     assert_never(change)

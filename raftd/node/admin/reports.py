@@ -30,12 +30,11 @@ class Vitals(msgspec.Struct, frozen=True):
     limits: dict[str, str] = {}
     """This node's values of the settings that should be equal on all members."""
     by_clock: tuple[Finding, ...] = ()
-    """Findings that are valid only if the members' clocks agree. 0.2.0 ignores this field and the
-    next."""
+    """Findings that are valid only if the members' clocks agree."""
     next_entry_bytes: dict[str, int] = {}
     """On a leader, the size of the first committed entry that each follower lacks."""
     data_bytes: int | None = None
-    """The size of the log, the snapshots and the state, if known. 0.6.0 lacks this field."""
+    """The size of the log, the snapshots and the state, if known."""
 
 
 class NodeReport(msgspec.Struct, frozen=True):
@@ -83,8 +82,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     """The index of the first entry of this cluster, as far as this node knows."""
     vitals: Vitals | msgspec.UnsetType = msgspec.UNSET
     uncommitted_ms: int = 0
-    """For how long this leader has committed nothing, if that counts as an outage. 0.3.0 lacks this
-    field and the following ones."""
+    """For how long this leader has committed nothing, if that counts as an outage."""
     failures: int = 0
     """The recent failures as the leader, while this node backs off (raftd.node.backoff)."""
     save_ms: int = 0
@@ -95,11 +93,10 @@ class NodeReport(msgspec.Struct, frozen=True):
     grace_ms: int = 0
     """For how much longer a grace period delays the expiry of sessions (raftd.node.sessions)."""
     data_lost: bool = False
-    """Whether the node runs on data files that were deleted. 0.5.0 lacks this field."""
+    """Whether the node runs on data files that were deleted."""
     restore_wait_ms: int = 0
     handovers: bool = False
-    """Whether the node supports raftd.node.sessions.handovers. 0.6.0 lacks this field and the
-    following ones."""
+    """Always set, because a node of 0.7.0 otherwise skips this node in a handover."""
     due_index: int | None = None
     """What the cluster had committed five seconds ago, if known (raftd.node.commit_history)."""
     voters: tuple[str, ...] = ()

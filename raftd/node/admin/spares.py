@@ -25,7 +25,6 @@ from typing import NamedTuple
 
 from raftd.node.admin.reports import NodeReport
 from raftd.raft import quorum
-from raftd.raft.configuration import Configuration
 from raftd.raft.state import Settings
 from raftd.workloads.readiness import DATA_LOST
 
@@ -45,18 +44,15 @@ class Spares:
         self,
         leader: NodeReport,
         reports: Mapping[str, NodeReport],
-        configuration: Configuration,
         settings: Settings,
     ) -> None:
         self._leader = leader
         self._reports = reports
         self._followers = {follower.name: follower for follower in leader.peers}
-        self._due_index = _due_index(leader, reports)
+        self._due_index = leader.commit_index if leader.due_index is None else leader.due_index
         self._silence_ms = settings.election_timeout[1] * 1500
         """A follower that the leader has not heard for this long has lost contact with it."""
-        halves = (configuration.voters, configuration.outgoing_voters)
-        if leader.voters:  # the configuration of a lagging node may be outdated
-            halves = (leader.voters, leader.outgoing_voters)
+        halves = (leader.voters, leader.outgoing_voters)  # a lagging node's may be outdated
         self._halves = [set(half) for half in halves if half]
         self._voters: set[str] = set().union(*self._halves)
         self.excluded: dict[str, str] = {}
@@ -149,12 +145,3 @@ def _disconnected(broken_links: list[Link]) -> set[str]:
         voters.add(worst)
         broken_links = [link for link in broken_links if worst not in link]
     return voters
-
-
-def _due_index(leader: NodeReport, reports: Mapping[str, NodeReport]) -> int:
-    """Return what was committed five seconds ago. A leader of 0.6.0 does not report that, so its
-    followers' histories decide. Without any history, all that is committed is due."""
-    if leader.due_index is not None:
-        return leader.due_index
-    indexes = [report.due_index for report in reports.values() if report.due_index is not None]
-    return min(leader.commit_index, max(indexes, default=leader.commit_index))

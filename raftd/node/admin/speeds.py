@@ -1,7 +1,7 @@
 """Estimates how long a commit would take with each voter as the leader: `measure` and `Speeds`.
 
 On the leader's request, each voter times one large request to each other voter, and reports those
-times and that of its disk. Nodes of 0.3.0 answer such requests, but take no measurements.
+times and that of its disk.
 """
 
 from __future__ import annotations
@@ -90,21 +90,13 @@ class Speeds:
         self._saves = saves
         self._limit = limit
 
-    def commit_time(
-        self,
-        leader: str,
-        *,
-        backlog_bytes: int = 0,
-        without: str = "",
-        unmeasured: float = math.inf,
-    ) -> float:
+    def commit_time(self, leader: str, *, backlog_bytes: int = 0, without: str = "") -> float:
         """Return how long `leader` would need to save an entry on its own disk and on a majority.
 
-        The entry waits behind `backlog_bytes`. The voter `without` does not help. `unmeasured` is
-        assumed for a link between two nodes of 0.3.0."""
+        The entry waits behind `backlog_bytes`. The voter `without` does not help."""
         load = 1 + backlog_bytes / PROBE_BYTES
         times = {
-            name: self._link(leader, name, unmeasured) * load + self._saves.get(name, 0.0)
+            name: self._link(leader, name) * load + self._saves.get(name, 0.0)
             for name in self._members.members
             if name != without
         }
@@ -120,14 +112,14 @@ class Speeds:
         """Return whether the probe from `one` to `other` got no response."""
         return self._links_ms[one].get(other, 0) / 1000 >= self._limit
 
-    def _link(self, one: str, other: str, unmeasured: float) -> float:
+    def _link(self, one: str, other: str) -> float:
         """Return the time of the slower direction: followers forward their writes to the leader."""
         if one == other:
             return 0.0
         both = (self._links_ms.get(a, {}).get(b) for a, b in ((one, other), (other, one)))
         known = [each / 1000 for each in both if each is not None]
         if other in self._links_ms:
-            return max(known, default=unmeasured)
+            return max(known, default=math.inf)
         # `other` has sent no report: it is down, or its messages do not reach the current leader.
         is_up = one in self.reports and known and known[0] < self._limit
         return known[0] if is_up else math.inf

@@ -88,8 +88,8 @@ class Status:
         if request.probe:
             return self._core.scheduler.in_task(self._answer_probe, request.probe)
         report = self.report()
-        # An older leader would otherwise return leadership to this node.
-        if report.failures or self._health.lacks_data:
+        # Only this priority keeps leadership from a node with unrepaired files.
+        if self._health.lacks_data:
             report = msgspec.structs.replace(report, priority=0)
         return Future.done(ReportResponse(msgspec.msgpack.encode(report)))
 
@@ -244,7 +244,7 @@ class Status:
             return None
         refused = self._peers.refused
         accepted = {name: report for name, report in reports.items() if name not in refused}
-        return Spares(leader, accepted, self._state.configuration, self._state.settings)
+        return Spares(leader, accepted, self._state.settings)
 
     def _combine(self, reports: dict[str, NodeReport], spares: Spares | None) -> ClusterStatus:
         """Return the status of the cluster, given the reports of the members that responded."""

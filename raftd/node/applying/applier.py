@@ -81,7 +81,6 @@ class Applier:
         self._loaded_index = 0
         """The index of the state as it was opened or restored, if it can have direct leases."""
         self._note_loaded_state()
-        self._report_level()
 
     def advance(self, commit_index: int) -> None:
         """Apply the entries up to `commit_index`, which are committed and saved on this node."""
@@ -196,7 +195,6 @@ class Applier:
                 await self._in_thread(self._core.disk.raise_format)
             self._target = max(self._target, self.applied_index)
         self._health.trust_state()
-        self._report_level()
         self._answer_readers()
         self._raft.changed()
         self._work()
@@ -297,9 +295,7 @@ class Applier:
 
     async def _step(self, entries: list[Entry]) -> list[bytes]:
         if entries[0].type is _FEATURES:
-            results = await self._in_thread(self._apply_level, entries[0])
-            self._report_level()
-            return results
+            return await self._in_thread(self._apply_level, entries[0])
         if entries[0].index == self._pace.slow_index:
             return await self._in_thread(apply_entries, self._machine, entries[:1])
         if len(entries) <= MAX_IN_PLACE and self._is_quick:
@@ -312,9 +308,6 @@ class Applier:
         """Apply an entry that raises the feature level. Converting the state can take long."""
         self._core.disk.raise_format(formats.at_level(features.decode(record.payload(entry))))
         return apply_entries(self._machine, [entry])
-
-    def _report_level(self) -> None:
-        self._raft.reached_level(context_of(self._machine).level)
 
     # ---- flushes
 

@@ -1,31 +1,6 @@
-"""`RecordedEvent`: one observation of a node. io.raftd.Node.varlink lists kinds and fields."""
+"""The names that describe a node's events."""
 
-from __future__ import annotations
+from raftd.node.events.file import MAX_EVENTS
+from raftd.reports import RecordedEvent
 
-import msgspec
-
-MAX_EVENTS = 1024
-"""The number of events that a node keeps. An election produces three."""
-
-
-class RecordedEvent(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
-    kind: str
-    time_ms: int
-    term: int
-    leader: str = ""
-    previous: str = ""
-    previous_term: int = 0
-    reason: str = ""
-    text: str = ""
-    silent: tuple[str, ...] = ()
-    duration_ms: int = 0
-    paused_ms: int = 0
-    boot: str = ""
-
-
-class Record(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The events of one member, oldest first, or why they are `missing`."""
-
-    node: str
-    events: tuple[RecordedEvent, ...]
-    missing: str = ""
+__all__ = ["MAX_EVENTS", "RecordedEvent"]

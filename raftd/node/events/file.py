@@ -23,8 +23,10 @@ from zlib import crc32
 
 import msgspec
 
-from raftd.node.events.event import MAX_EVENTS, RecordedEvent
+from raftd.reports import RecordedEvent
 
+MAX_EVENTS = 1024
+"""The number of events that a node keeps. An election produces three."""
 VERSION = 1
 SLOT_BYTES = 512
 FILE_BYTES = MAX_EVENTS * SLOT_BYTES

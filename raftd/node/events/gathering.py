@@ -5,10 +5,10 @@ from __future__ import annotations
 import msgspec
 import trio
 
-from raftd.node.events.event import Record, RecordedEvent
 from raftd.node.events.recorder import Recorder
 from raftd.node.peers.peers import PeerRefused, Peers
 from raftd.raft.view import View
+from raftd.reports import MemberEvents, RecordedEvent
 from raftd.scheduler.future import Future
 from raftd.transport.transport import Unreachable
 from raftd.wire.client_messages import ReportRequest, ReportResponse
@@ -23,9 +23,9 @@ class Gathering:
     def handle(self) -> Future[ReportResponse]:
         return Future.done(ReportResponse(b"", msgspec.msgpack.encode(tuple(self._events))))
 
-    async def records(self, timeout: float) -> list[Record]:
+    async def records(self, timeout: float) -> list[MemberEvents]:
         """Return one record for each member, starting with this node's. No quorum is needed."""
-        found: dict[str, Record] = {}
+        found: dict[str, MemberEvents] = {}
 
         async def ask(name: str) -> None:
             found[name] = await self._ask(name, timeout)
@@ -33,25 +33,23 @@ class Gathering:
         async with trio.open_nursery() as nursery:
             for name in self._state.peers:
                 nursery.start_soon(ask, name)
-        own = Record(self._state.name, tuple(self._events))
+        own = MemberEvents(self._state.name, tuple(self._events))
         return [own, *(found[name] for name in sorted(found))]
 
-    async def _ask(self, name: str, timeout: float) -> Record:
+    async def _ask(self, name: str, timeout: float) -> MemberEvents:
         try:
             response = await self._peers.call(name, ReportRequest(events=True), timeout)
             if not isinstance(response, ReportResponse):
-                return Record(name, (), "refused the request")
-            if not response.events:
-                return Record(name, (), "runs raftd 0.1, which does not record events")
-            return Record(
+                return MemberEvents(name, (), "refused the request")
+            return MemberEvents(
                 name, msgspec.msgpack.decode(response.events, type=tuple[RecordedEvent, ...])
             )
         except PeerRefused as error:
-            return Record(name, (), f"refuses this node ({error})")
+            return MemberEvents(name, (), f"refuses this node ({error})")
         except Unreachable:
-            return Record(name, (), self._why_silent(name))
+            return MemberEvents(name, (), self._why_silent(name))
         except ValueError:
-            return Record(name, (), "sent an unreadable event record")
+            return MemberEvents(name, (), "sent an unreadable event record")
 
     def _why_silent(self, name: str) -> str:
         if refusal := self._peers.refused.get(name):

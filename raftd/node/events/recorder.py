@@ -13,12 +13,13 @@ from typing import Any
 import trio
 
 from raftd.node.core import Core
-from raftd.node.events.event import MAX_EVENTS, RecordedEvent
+from raftd.node.events.file import MAX_EVENTS
 from raftd.node.events.pauses import Pauses
 from raftd.node.peers.peers import Peers
 from raftd.raft import quorum
 from raftd.raft.progress import Progress
 from raftd.raft.state import Transfer
+from raftd.reports import RecordedEvent
 
 MAX_REPEATS = 10
 """The most events of one kind per term and day, so that a flapping link or disk cannot displace the
@@ -99,8 +100,8 @@ class Recorder:
             self._add("clone", text=f"a copy of {name} at {address}")
 
     def repaired(self, text: str) -> None:
-        """Record that corrupt files were replaced. The event has term 0, because raftctl 0.6.0
-        takes an event of an unknown kind for the end of the node's part in that term."""
+        """Record that corrupt files were replaced. The event has term 0, because it does not
+        end the node's part in any term."""
         if not self._repeats("repaired", term=0):
             self._add("repaired", term=0, text=text)
 

@@ -11,7 +11,6 @@ import math
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 
-import msgspec
 import trio
 
 from raftd.errors import Refused
@@ -21,6 +20,7 @@ from raftd.node.core import Core
 from raftd.node.events.recorder import Recorder
 from raftd.node.health import Health
 from raftd.node.integrity.repair import NotRepaired, Repair
+from raftd.reports import DamageReport, VerificationReport
 from raftd.storage.damage import Damage
 from raftd.storage.verification import Verification
 
@@ -36,24 +36,6 @@ LAST_RETRY_S = 600.0
 
 OnProgress = Callable[[int, int], Awaitable[None]]
 """Receives the number of bytes that were checked, and the total."""
-
-
-class DamageReport(msgspec.Struct, frozen=True):
-    file: str
-    reason: str
-    offset: int | None
-
-
-class VerificationReport(msgspec.Struct, frozen=True):
-    """The result of a verification on request. io.raftd.Node.varlink describes the fields."""
-
-    segments: int
-    snapshot_index: int
-    size_bytes: int
-    damage: tuple[DamageReport, ...]
-    repaired: bool
-    why_not_repaired: str | None
-    kept_in: str | None = None
 
 
 class Integrity:

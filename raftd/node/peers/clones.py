@@ -1,8 +1,8 @@
 """`Clones` stops a node that was started at another address from a copy of a member's disk.
 
 To the members, a clone looks like a restart: they would admit it, and refuse the original from then
-on. They must not choose between the two, because two quorums could commit if they disagreed. From
-feature level 3 on, the clone therefore detects the duplication itself:
+on. They must not choose between the two, because two quorums could commit if they disagreed. The
+clone therefore detects the duplication itself:
 
 1. Before a starting node sends a member any other request, it sends a `CloneRequest`.
 2. The member forwards the request to the address that it has for that node.
@@ -64,11 +64,10 @@ class Clones:
         identity = core.disk.identity
         self._request = CloneRequest(identity.node_id, identity.incarnation)
         self._must_ask = core.disk.document.format >= formats.at_level(features.RELEASE_0_3)
+        """False for a new data directory, so that a new cluster starts without delay."""
         self._answered: set[str] = set()
         """The members that have found no other incarnation of this node."""
         self._asking: dict[str, trio.Event] = {}
-        self._is_reached = False
-        """Whether a member has reached this very incarnation at the node's address."""
         self._has_waited = trio.Event()
         self._has_served_after_move = False
         """Whether this node has had a leader while a majority was at addresses from the file."""
@@ -81,8 +80,6 @@ class Clones:
     def may_call(self, peer: str) -> bool:
         if not self._must_ask:
             return True
-        if self._is_reached and peer not in self._core.disk.known_peers:
-            return True  # it may run an earlier release, and has to learn why it cannot join
         return peer in self._answered and self._has_waited.is_set()
 
     async def clear(self, peer: str) -> None:
@@ -138,7 +135,6 @@ class Clones:
         elif start is not None:
             self._answered.add(peer)
         if start == "same":
-            self._is_reached = True
             self._has_waited.set()
         self._asking.pop(peer).set()
 

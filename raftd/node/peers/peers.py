@@ -34,12 +34,12 @@ from raftd.node.peers.clones import Clones
 from raftd.node.peers.network import Network
 from raftd.node.peers.routes import Routes
 from raftd.node.peers.tracing import trace
-from raftd.node.peers.versions import Versions
 from raftd.raft.messages import Message
 from raftd.scheduler.future import Future
 from raftd.storage.disk import DiskFull, PeerIdentity
 from raftd.transport.transport import Unreachable
 from raftd.transport.trust import VerifiedPeer
+from raftd.wire import codec
 from raftd.wire.client_messages import (
     ClientMessage,
     CloneRequest,
@@ -81,7 +81,6 @@ class Peers:
         self._disk = core.disk
         self._scheduler = core.scheduler
         self._admission = Admission(core)
-        self.versions = Versions(core.disk)
         self.routes = Routes(network)
         self.clones = Clones(core, self.routes, self.call_unadmitted)
         self._warned: dict[str, set[str]] = {}
@@ -192,7 +191,7 @@ class Peers:
 
         def arrived(carried: Future[bytes]) -> None:
             try:
-                envelope = self.versions.decode(carried.result())
+                envelope = codec.decode(carried.result())
             except Unreachable as error:
                 answer.fail(error)
             except DecodeError as error:
@@ -210,7 +209,7 @@ class Peers:
                     failures = Unreachable, PeerRefused
                     self._scheduler.in_task(check, failures=failures).when_done(answer.follow)
 
-        request = self.versions.encode(self._envelope(peer, message))
+        request = codec.encode(self._envelope(peer, message))
         self._network.call(peer, request, timeout, bulk=bulk, spare=spare).when_done(arrived)
         return answer
 
@@ -232,13 +231,13 @@ class Peers:
     ) -> Envelope:
         """Send a message without admission: neither side saves the other's identity. With an
         `address`, it goes there on a new connection. Raises Unreachable."""
-        request = self.versions.encode(self._envelope(peer, message))
+        request = codec.encode(self._envelope(peer, message))
         if address is None:
             response = await self._network.call(peer, request, timeout)
         else:
             response = await self._network.call_at(peer, address, request, timeout)
         try:
-            return self.versions.decode(response)
+            return codec.decode(response)
         except DecodeError as error:
             raise Unreachable(str(error)) from error
 
@@ -247,12 +246,11 @@ class Peers:
         response = _anonymous(self._envelope(envelope.sender, answer))
         if envelope.cluster_id == self._disk.identity.cluster_id:  # see raftd.node.peers.old_voters
             response = msgspec.structs.replace(response, cluster_id=envelope.cluster_id)
-        return self.versions.encode(response)
+        return codec.encode(response)
 
     def _is_known(self, envelope: Envelope, expected: str) -> bool:
         """Return whether the sender is already known, and neither side refuses the other."""
         try:
-            self.versions.check(envelope.sender)
             if not self._admission.admits(envelope, expected):
                 return False
         except NotAdmitted:
@@ -298,7 +296,7 @@ class Peers:
 
         `certified` is from the sender's certificate, or None without certificates."""
         try:
-            envelope = self.versions.decode(data)
+            envelope = codec.decode(data)
         except DecodeError as error:
             self._refuse(None, str(error))
             return Future.done(None)
@@ -330,7 +328,7 @@ class Peers:
             if message is None:
                 reply.set(None)
             else:
-                reply.set(self.versions.encode(self._envelope(envelope.sender, message)))
+                reply.set(codec.encode(self._envelope(envelope.sender, message)))
 
         handler(envelope.sender, envelope.message).when_done(wrap)
         return reply
@@ -349,7 +347,7 @@ class Peers:
         except Unknown as error:
             self._refuse(None, str(error))
             failed = FailedResponse("refused", str(error))
-            return self.versions.encode(self._envelope(envelope.sender, failed))
+            return codec.encode(self._envelope(envelope.sender, failed))
         except NotAdmitted as error:
             if isinstance(error, OtherIdExpected):
                 await self._other_id_expected(envelope.sender, error)
@@ -364,7 +362,7 @@ class Peers:
             answer = self._envelope(envelope.sender, RefusedResponse(str(error), removed_at))
             if not self._admission.may_know(envelope):
                 answer = _anonymous(answer)
-            return self.versions.encode(answer)
+            return codec.encode(answer)
         except (DiskFull, NotSaved) as error:
             if isinstance(error, DiskFull) or not is_volatile:  # these wait only briefly
                 self._warn("", f"cannot save the identity of {envelope.sender}: {error}")
@@ -394,7 +392,6 @@ class Peers:
 
     async def _admit(self, envelope: Envelope, expected: str, deadline: float) -> None:
         """Remember the sender if it is new. Raises NotAdmitted, DiskFull, NotSaved."""
-        self.versions.check(envelope.sender)
         if not self._admission.admits(envelope, expected):
             await self._admission.remember(envelope, deadline)
             self._admission.admits(envelope, expected)

@@ -105,7 +105,7 @@ class ForwardBatches:
         if not sent:
             return True
         age = self._scheduler.now - self._sent_at
-        return self._state.has_shortcuts and overlap.may_start(len(sent), waiting, age)
+        return overlap.may_start(len(sent), waiting, age)
 
     def send(self, leader: str, writes: Batch) -> None:
         batch = _Sent(leader, self._state.current_term, next(self._numbers), writes)
@@ -113,7 +113,7 @@ class ForwardBatches:
         self._sent_at = now = self._scheduler.now
         can_save = self._health.problem is None and now >= self._slow_until
         is_small = sum([len(write.payload) for write in writes.values()]) <= MAX_PROMISED_BYTES
-        self._ask(batch, wants_promise=self._state.has_shortcuts and can_save and is_small)
+        self._ask(batch, wants_promise=can_save and is_small)
 
     def forget(self) -> None:
         """Drop all batches, after the owner has requeued their writes."""

@@ -12,18 +12,16 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sequence
 
-from raftd.errors import Busy, Code, NoQuorum, OutcomeUnknown, Refused
+from raftd.errors import Busy, NoQuorum, OutcomeUnknown, Refused
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
-from raftd.node.requests.entry_size import EntrySize
-from raftd.node.space.guard import REFUSAL, LookingUp, SpaceGuard, Unmeasured
+from raftd.node.space.guard import LookingUp, SpaceGuard, Unmeasured
 from raftd.node.space.updates import Found
 from raftd.raft import overlap
 from raftd.raft import raft as algorithm
 from raftd.raft.log import Entry
 from raftd.raft.state import LEADER
 from raftd.scheduler.future import Future
-from raftd.state_machine.kv.commands import Declined, encode
 from raftd.state_machine.replay import is_known
 from raftd.wire.client_messages import ForwardRequest, ForwardResponse
 
@@ -31,7 +29,6 @@ Answer = Future[ForwardResponse | None]
 
 REORDER_TIMEOUT = 0.05
 """Seconds for which a batch waits for its predecessor."""
-_NO_SPACE = encode(Declined(REFUSAL, Code.REFUSED))
 
 
 class _Batch:
@@ -78,7 +75,7 @@ class _Batch:
         """Return a result for each command of the request. The batch must be applied."""
         results = self.results.copy()
         for position in self.refused:
-            results.insert(position, _NO_SPACE)
+            results.insert(position, b"")
         return ForwardResponse(tuple(results), no_space=self.refused)
 
     def dismiss(self) -> None:
@@ -115,7 +112,7 @@ class Forwarding:
         self._state = core.state
         self._scheduler = core.scheduler
         self._space = space
-        self._size = EntrySize(core)
+        self._entry_bytes = core.settings.entry_bytes
         self._machine = core.machine
         self._term = 0
         self._senders: dict[str, _Sender] = {}
@@ -186,8 +183,8 @@ class Forwarding:
         if self._state.transfer is not None:
             return Future.failed(NoQuorum("a leadership transfer is in progress"))
         size = max(map(len, request.commands), default=0)
-        if size > self._size.safe and size > self._size.limit:
-            limit = f"at most {self._size.limit} bytes (entry_bytes)"
+        if size > self._entry_bytes:
+            limit = f"at most {self._entry_bytes} bytes (entry_bytes)"
             return Future.failed(Refused(f"the leader accepts commands of {limit}"))
         if not all(is_known(self._machine, payload) for payload in request.commands):
             return Future.failed(Refused("the leader does not know the format of this command"))

@@ -29,7 +29,6 @@ from functools import partial
 from typing import TypeVar
 
 import trio
-from msgspec.structs import replace
 
 from raftd.errors import CallFailed, Code, NoQuorum, Refused
 from raftd.node.applying.applier import Applier
@@ -44,12 +43,10 @@ from raftd.node.sessions.renewals import Renewals
 from raftd.raft import raft as algorithm
 from raftd.raft.state import LEADER
 from raftd.scheduler.future import Future
-from raftd.state_machine import features
 from raftd.state_machine.kv import commands, guards, queries
 from raftd.state_machine.kv.commands import LeaseAge, LeaseEnd, LeaseExpire
 from raftd.state_machine.kv.leases import FOUNDING
 from raftd.state_machine.kv.queries import Lease, LeasesFound
-from raftd.state_machine.state_hash import context_of
 from raftd.wire.client_messages import (
     AgeRequest,
     AgeResponse,
@@ -124,16 +121,12 @@ class Leases:
     ) -> Future[KeepAliveResponse]:
         witness = self._core.raft.witness()
         timeout_ms = int(timeout * 1000)
-        request = KeepAliveRequest(ids, timeout_ms, witness.term, witness.saved_index)
-        if self._checks_clients:
-            request = replace(request, client=client, entry_revision=entry_revision)
+        request = KeepAliveRequest(
+            ids, timeout_ms, witness.term, witness.saved_index, client, entry_revision
+        )
         return at_known_leader(
             self._core, self._peers, request, self.handle_keep_alive, KeepAliveResponse, timeout
         )
-
-    @property
-    def _checks_clients(self) -> bool:
-        return context_of(self._core.machine).level >= features.RELEASE_0_4
 
     async def age_ms(self, lease: Lease, timeout: float) -> int:
         """Return how much of the TTL has elapsed according to the leader. Raises CallFailed."""
@@ -279,10 +272,10 @@ class Leases:
     async def _check_client(self, request: KeepAliveRequest, sender: str) -> int | None:
         """Raise CallFailed unless the remote client, if there is one, still has the rights with
         which it was admitted. Returns the read index if a majority was asked for this."""
-        if request.entry_revision is None and self._checks_clients:
+        if request.entry_revision is None:
             found_leases = await self._find(request.ids)
             if any(lease.client for lease in found_leases.leases):
-                # The sender repeats the request, with the revision once it has caught up.
+                # A node of 0.7.0 repeats the request, with the revision once it has caught up.
                 raise NoQuorum(f"{sender} has not applied feature level 4 yet")
         if not request.entry_revision:
             return None

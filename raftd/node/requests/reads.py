@@ -179,7 +179,7 @@ class Reads:
         if not self._rounds:
             return True
         age = self._scheduler.now - self._asked_at
-        return self._state.has_shortcuts and overlap.may_start(self._rounds, len(self.waiting), age)
+        return overlap.may_start(self._rounds, len(self.waiting), age)
 
     def _request(self) -> ReadIndexRequest:
         """Build a read index request. It is valid only for reads that arrived before this call."""

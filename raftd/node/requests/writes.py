@@ -31,7 +31,6 @@ from raftd.node.applying.proposal import Proposal
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
 from raftd.node.requests.batches import RETRY_INTERVAL, Batch, ForwardBatches
-from raftd.node.requests.entry_size import EntrySize
 from raftd.node.requests.peer_calls import NO_LEADER
 from raftd.node.space.guard import REFUSAL, LookingUp, SpaceGuard, Unmeasured
 from raftd.node.space.updates import Found
@@ -66,7 +65,7 @@ class Writes:
         self._health = core.health
         self._observe_latency = core.timings.commit.observe
         self._space = space
-        self._size = EntrySize(core)
+        self._entry_bytes = core.settings.entry_bytes
         self._forward_bytes = core.settings.raft.max_append_bytes
         """The size limit for one message to the leader."""
         self._waiting_bytes = core.settings.raft.max_uncommitted_bytes
@@ -103,8 +102,8 @@ class Writes:
         oldest_id = id_ if oldest is None else oldest.id
         payload = encode_command(Command(id_, uid, self._state.name, body, oldest_id))
         size = len(payload)
-        if size > self._size.safe and size > self._size.limit:
-            return Future.failed(TooLarge(size, self._size.limit))
+        if size > self._entry_bytes:
+            return Future.failed(TooLarge(size, self._entry_bytes))
         if oldest is not None and self._proposed_bytes - oldest.bytes_before > self._waiting_bytes:
             return Future.failed(Busy(OVERLOAD))
         if not self._queue:  # once for all that arrive together
@@ -179,31 +178,6 @@ class Writes:
             )
         return f"{leader}, the leader, did not accept the command in time"
 
-    def _screen(self, writes: Batch) -> bool:
-        """Fail and remove the puts for which there is no disk space. Returns whether any writes
-        remain to be submitted. If the space must first be measured, or keys must be looked up, all
-        return to the queue."""
-        lookup, self._lookup = self._lookup, None
-        found = lookup.found.result() if lookup and writes.keys() <= lookup.ids else None
-        try:
-            refused = self._space.screen([write.payload for write in writes.values()], found)
-        except Unmeasured:
-            self._pause(writes)
-            return False
-        except LookingUp as looking_up:
-            self._queue = writes | self._queue
-            self._lookup = _Lookup(frozenset(writes), looking_up.found)
-            looking_up.found.when_done(lambda _: self._scheduler.soon(self._submit))
-            return False
-        if not refused:
-            return True
-        ids = list(writes)
-        for position in refused:
-            writes.pop(ids[position]).fail(NoSpace(REFUSAL))
-        if self._queue:
-            self._scheduler.soon(self._submit)
-        return bool(writes)
-
     def _pause(self, writes: Batch) -> None:
         """Put the writes at the front of the queue, and submit nothing for a moment."""
         self._queue = writes | self._queue
@@ -230,14 +204,40 @@ class Writes:
         else:
             self._expect(writes, term)
 
+    def _screen(self, writes: Batch) -> bool:
+        """Fail and remove the puts for which there is no disk space. Returns whether any writes
+        remain to be submitted. If the space must first be measured, or keys must be looked up, all
+        return to the queue."""
+        lookup, self._lookup = self._lookup, None
+        found = lookup.found.result() if lookup and writes.keys() <= lookup.ids else None
+        try:
+            refused = self._space.screen([write.payload for write in writes.values()], found)
+        except Unmeasured:
+            self._pause(writes)
+            return False
+        except LookingUp as looking_up:
+            self._queue = writes | self._queue
+            self._lookup = _Lookup(frozenset(writes), looking_up.found)
+            looking_up.found.when_done(lambda _: self._scheduler.soon(self._submit))
+            return False
+        if not refused:
+            return True
+        ids = list(writes)
+        for position in refused:
+            writes.pop(ids[position]).fail(NoSpace(REFUSAL))
+        if self._queue:
+            self._scheduler.soon(self._submit)
+        return bool(writes)
+
     # ---- on a follower
 
     def _forward(self, leader: str) -> None:
         """Send as many commands as fit into one message."""
         if not self._batches.has_room(len(self._sent) + len(self._queue)):
             return
+        self._lookup = None  # the leader checks the disk space
         batch = self._take()
-        if batch and self._screen(batch):
+        if batch:
             self._expect(batch, self._state.current_term)
             self._batches.send(leader, batch)
 

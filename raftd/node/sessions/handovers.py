@@ -8,7 +8,7 @@ receives no log entries. Its own state is then outdated, so it sends two request
 * `release` asks one member to release the lease's claim of the set's disks and to revoke the lease,
   after the set has stopped.
 
-Mutual exclusion depends on neither response. Nodes of raftd 0.6.0 and earlier ignore both requests.
+Mutual exclusion depends on neither response.
 """
 
 from __future__ import annotations
@@ -186,9 +186,9 @@ class Handovers:
 
 
 def _able_to_release(reports: Mapping[str, NodeReport]) -> list[str]:
-    """Return the members that support handovers, have a leader, and report no problem."""
+    """Return the members that have a leader and report no problem."""
     return [
         name
         for name, report in reports.items()
-        if report.handovers and report.leader is not None and report.problem is None
+        if report.leader is not None and report.problem is None
     ]

@@ -1,8 +1,6 @@
 """`SpaceGuard.screen` admits, delays or refuses commands before they are proposed.
 
-The leader decides, so that it does not matter at which node a put arrives. A leader of 0.6.0 does
-not decide, so each follower then decides for its own clients. A follower finds that out by asking
-the leader once in each term.
+The leader decides, so that it does not matter at which node a put arrives.
 
 While there is ample room, a batch costs one addition, and the leader asks the voters once a second.
 An idle cluster sends no messages for this.
@@ -84,8 +82,7 @@ class SpaceGuard:
     @property
     def decides(self) -> bool:
         """Whether this node decides about puts."""
-        is_current = self._term == self._state.current_term
-        return is_current and (self._state.role is LEADER or self._survey.leader_decides is False)
+        return self._state.role is LEADER and self._term == self._state.current_term
 
     @property
     def is_refusing(self) -> bool:
@@ -134,8 +131,6 @@ class SpaceGuard:
         spent_bytes = ledger.spent_bytes + MAX_COST_PER_BYTE * sum(map(len, payloads))
         if spent_bytes < self._ample_until:
             ledger.spent_bytes = spent_bytes
-            return ()
-        if self._survey.leader_decides:
             return ()
         return self._screen_each([demand_of(payload) for payload in payloads], found)
 
@@ -297,8 +292,6 @@ class SpaceGuard:
                 self._gauge.puts_index = state.log.last_index
             self._leader_accepted_puts = is_settled and not self.is_refusing
             names += [name for name in state.peers if state.configuration.is_voter(name)]
-        elif self._survey.leader_decides is None and state.leader is not None:
-            names.append(state.leader)
         request = ReportRequest(
             room=True,
             puts_index=self._gauge.puts_index if self.decides else 0,

@@ -42,8 +42,6 @@ class Survey:
         self._gauge = gauge
         self._ledger = ledger
         self._on_change = on_change
-        self.leader_decides: bool | None = None
-        """None on the leader, and on a follower until the leader has responded."""
         self._asking: set[str] = set()
         self._due: dict[str, _Due] = {}
 
@@ -55,7 +53,8 @@ class Survey:
             self._core.scheduler.in_task(self._ask, name, request, held_bytes)
 
     async def respond(self) -> ReportResponse:
-        """Measure this node's room for a survey."""
+        """Measure this node's room for a survey. The report is empty: a follower of 0.7.0 concludes
+        from this that its leader checks the space."""
         room = await self._gauge.measure()
         health = self._core.health
         is_failing = health.problem is not None or health.wrong_state is not None
@@ -83,9 +82,6 @@ class Survey:
         else:
             if not isinstance(response, ReportResponse):
                 response = ReportResponse(b"")
-            elif name == self._state.leader and self.leader_decides is None:
-                # 0.6.0 ignores the question, and sends its ordinary report.
-                self.leader_decides = not response.report
         self._record(name, response, held_bytes)
 
     def _record(self, name: str, response: ReportResponse, held_bytes: int) -> None:

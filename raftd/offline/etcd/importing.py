@@ -83,7 +83,7 @@ class EtcdSource:
         if found.revision > founding.MAX_FIRST_INDEX - founding.MIN_GAP:
             raise InvalidBackup(f"{self._name}: revision {found.revision} is too high for raftd")
         # The cluster ID is derived from this, so hosts that disagree about leases reject each
-        # other. The same applies to hosts with raftd 0.2, which does not import users.
+        # other.
         users = b"users" if self._users.clients else b""
         digest = hashlib.sha256(found.sha256 + bytes([keep_leases]) + users).hexdigest()
         self.info = Backup("", found.revision, _TERM, members, "", "", 0, found.size, digest)

@@ -2,7 +2,7 @@
 
 They may not put a key with such a lease, change or delete the key of such a lock, or get ahead in
 the queue of any lock. This is decided while a command is applied, so nothing can come between the
-check and the change. Before feature level 2, only the query `Vet` can ask, in advance.
+check and the change.
 
 `check_entry` refuses remote clients that a node has admitted by an outdated list.
 """
@@ -31,7 +31,6 @@ from raftd.state_machine.kv.commands import (
 )
 from raftd.state_machine.kv.describe import show
 from raftd.state_machine.kv.intervals import between
-from raftd.state_machine.kv.queries import Vet, Vetted
 from raftd.state_machine.kv.schema import bounds, revision_of
 from raftd.workloads.keys import CLIENTS
 
@@ -127,21 +126,6 @@ def _check_client(cursor: sqlite3.Cursor, client: str, lease: int) -> None:
     owner = cursor.execute("SELECT node FROM leases WHERE id = ?", (lease,)).fetchone()
     if owner is not None and writers.parts(owner[0])[1] not in {client, writers.IMPORTED}:
         raise CommandRefused(Code.NOT_PERMITTED, f"lease {lease} belongs to somebody else")
-
-
-def vet(cursor: sqlite3.Cursor, wanted: Vet) -> Vetted:
-    """Check a command in advance. Both branches of a transaction count, since either may run."""
-    left: list[BaseCommand] = [wanted.command]
-    try:
-        while left:
-            each = left.pop()
-            if isinstance(each, Txn):
-                left += dict.fromkeys((*each.then, *each.otherwise))
-            else:
-                check(cursor, wanted.daemon_uid, each)
-    except CommandRefused as error:
-        return Vetted(error.code, str(error))
-    return Vetted()
 
 
 def _check_owner(cursor: sqlite3.Cursor, daemon_uid: int, lease: int) -> bool:

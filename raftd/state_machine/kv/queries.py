@@ -14,7 +14,6 @@ import msgspec
 from raftd.state_machine.kv import packing
 from raftd.state_machine.kv.commands import (
     MAX_RANGE,
-    ForClient,
     Get,
     Number,
     Range,
@@ -118,13 +117,6 @@ class Queue(msgspec.Struct, frozen=True, array_like=True, tag=20):
     lock: bytes
 
 
-class Vet(msgspec.Struct, frozen=True, array_like=True, tag=22):
-    """Asks whether the guards would refuse this command now. See guards.py."""
-
-    command: ForClient
-    daemon_uid: int
-
-
 class Listed(msgspec.Struct, frozen=True, array_like=True):
     """A part of a `Listing`. The answer covers the first of these `events`, at least one."""
 
@@ -167,7 +159,6 @@ Query = (
     | Touched
     | Latest
     | OfLeases
-    | Vet
     | OfIntervals
 )
 
@@ -327,13 +318,6 @@ class Queued(msgspec.Struct, frozen=True, array_like=True, tag=10):
     applied_index: int
 
 
-class Vetted(msgspec.Struct, frozen=True, array_like=True, tag=11):
-    """The answer to `Vet`. `code` is a code of raftd.errors, or empty if the command is allowed."""
-
-    code: str = ""
-    reason: str = ""
-
-
 class Listing:
     """Stands for items that are too large to keep in memory: the ids of their events, in order.
 
@@ -399,7 +383,6 @@ Answer = (
     | LeasesFound
     | Claims
     | Queued
-    | Vetted
     | Found
     | Transacted
     | Recalled

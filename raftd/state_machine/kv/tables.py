@@ -72,7 +72,6 @@ from raftd.state_machine.kv.queries import (
     Span,
     Touched,
     Unanswered,
-    Vet,
     decode_query,
 )
 from raftd.state_machine.kv.transactions import KEY_PROBLEM, MAX_KEY_BYTES, MAX_LOCK_KEYS
@@ -146,8 +145,6 @@ class KeyValueTables:
                 answer = leases.find(cursor, wanted, applied_index)
             case Locks() | Queue():
                 answer = locks.find(cursor, wanted, applied_index)
-            case Vet():
-                answer = guards.vet(cursor, wanted)
             case _ as never:
                 assert_never(never)
         return answer

@@ -46,8 +46,8 @@ class MembersAndClients(MembersWithKeys):
 
     async def remove_client(self, call: Call, name: str, timeout_ms: int | None) -> Reply:
         timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
-        existed, warnings = await self._clients.remove(name, caller=call.caller, timeout=timeout)
-        return {"existed": existed, "warnings": warnings}
+        existed = await self._clients.remove(name, caller=call.caller, timeout=timeout)
+        return {"existed": existed, "warnings": []}
 
     async def list_clients(self, call: Call, stale: bool | None, timeout_ms: int | None) -> Reply:
         timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)

@@ -11,7 +11,6 @@ from raftd.api.api import Api
 from raftd.api.base.access import Caller
 from raftd.errors import Code
 from raftd.raft.changes import RemoveMember
-from raftd.state_machine import features
 from raftd.state_machine.kv.commands import (
     Compare,
     Delete,
@@ -23,11 +22,9 @@ from raftd.state_machine.kv.commands import (
     Range,
     Trim,
     Txn,
-    decode_command,
     encode,
 )
 from raftd.state_machine.kv.locks import key_of
-from raftd.state_machine.state_machine import decode_command as decode_entry
 from raftd.varlink.handlers import Handlers
 from tests.raftd.api.callers import MEMBER, REMOTE, ROOT, code_of, serving, take
 from tests.raftd.varlink.fake_node import FakeNode
@@ -95,23 +92,8 @@ async def test_a_remote_clients_name_is_stored(autojump_clock, tmp_path):
         assert await api.leases.revoke(lease, **other)
 
 
-async def test_below_feature_level_2_only_older_commands_are_logged_and_in_order(
-    autojump_clock, tmp_path
-):
-    async with serving(tmp_path, features.CHECKS) as (api, node):
-        assert await code_of(api.store.put(b"a", b"", **REMOTE)) == Code.NOT_UPGRADED
-        lease, _ = await take(api, MEMBER)
-        puts = [api.store.put(key, b"", **MEMBER) for key in (b"a/1", b"b", b"a/2", b"c")]
-        revisions = [(await put).revision for put in puts]
-        assert revisions == sorted(revisions)
-        for index in (lease, *revisions):
-            _, payload = await node.log_entry(index)
-            assert isinstance(decode_command(decode_entry(payload).body), Put | LeaseGrant)
-
-
-@pytest.mark.parametrize("level", [features.CHECKS, features.RELEASE_0_2])
-async def test_an_unprivileged_user_cannot_change_roots_lock(autojump_clock, tmp_path, level):
-    async with serving(tmp_path, level) as (api, _):
+async def test_an_unprivileged_user_cannot_change_roots_lock(autojump_clock, tmp_path):
+    async with serving(tmp_path) as (api, _):
         store = api.store
         own = (await api.leases.grant(60_000, **MEMBER)).id
         await store.put(key_of(b"backup", own), b"older than root's key", **MEMBER)
@@ -127,9 +109,7 @@ async def test_an_unprivileged_user_cannot_change_roots_lock(autojump_clock, tmp
         assert (await store.get(key, **MEMBER)).version == 1
         await store.put(b"alive/1", b"not for a lock", lease, **ROOT)
         assert (await store.delete(b"alive/1", **MEMBER)).existed
-        assert (
-            await store.delete((await take(api, REMOTE if level > 1 else MEMBER))[1], **MEMBER)
-        ).existed
+        assert (await store.delete((await take(api, REMOTE))[1], **MEMBER)).existed
         assert (await store.delete(key, **ROOT)).existed
 
 

@@ -38,7 +38,7 @@ class OvertakenStore(Store):
 async def host(tmp_path):
     async with running(tmp_path, 1) as cluster:
         leader = await cluster.leader()
-        await leader.node.until_feature_level(features.RELEASE_0_3)
+        await leader.node.until_feature_level(features.BASELINE)
         yield leader
 
 

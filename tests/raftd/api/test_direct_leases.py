@@ -11,11 +11,9 @@ from raftd.api.leases.leases import Leases
 from raftd.api.leases.session_files import SessionFiles
 from raftd.node.requests.lease_times import GRACE
 from raftd.raft.changes import DemoteMember
-from raftd.wire.client_messages import SessionsRequest
 from tests.raftd.api.elected import ROOT, TTL, elected, now
 from tests.raftd.api.leasing import exists, leases_of
 from tests.raftd.node.cluster import running
-from tests.raftd.node.faults import hold
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in (1, 2, 3))]
@@ -161,22 +159,6 @@ async def test_an_explicit_keep_alive_on_any_node_renews_a_direct_lease(tmp_path
         await leases_of(leader).revoke(one.id, caller=ROOT, timeout=1)
         with pytest.raises(errors.LeaseLost):
             await leases_of(other).keep_alive(one.id, caller=ROOT, timeout=1)
-
-
-async def test_below_feature_level_4_the_leader_renews_sessions(tmp_path):
-    async with running(tmp_path, feature_level=3) as cluster:
-        leader, (host, other) = await cluster.leader(), await cluster.followers()
-        sent = []
-        for each in (leader, host, other):
-            hold(cluster, each, lambda message: sent.append(type(message)))
-        leases = leases_of(host)
-        async with leases.session(caller=ROOT, timeout=5) as session:
-            assert not (await session.next()).is_direct
-            held = await leases.extend(session.id, caller=ROOT, timeout=1)
-            assert held.until_ms / 1000 <= now() + 15
-            await leases.keep_before_stopping()
-        assert sent
-        assert SessionsRequest not in sent
 
 
 async def test_a_locked_session_file_keeps_a_short_lease_through_a_restart(tmp_path):

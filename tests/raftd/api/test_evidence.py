@@ -21,6 +21,7 @@ from raftd.workloads.agents import (
     UNFENCED,
     WAITING,
 )
+from raftd.workloads.fact_codes import AgentFact, Code
 from raftd.workloads.services import Move
 from raftd.workloads.status import Status
 from tests.raftd.api.agent_keys import ROOT, UNIT, Agent, of_the_unit
@@ -70,9 +71,9 @@ async def test_only_a_long_outage_of_a_service_causes_a_finding(autojump_clock, 
 
 
 MASKED = {"obstacles": ("app.service is masked",)}
-SLICE = {"units": (UNIT, "machine-app.slice")}
-KILLS = SLICE | {"kills_slices": True}
-CLIENT = {"unprotected": ("app.service runs `docker run`",)}
+CLIENT = {"facts": (AgentFact(Code.UNPROTECTED, "app.service runs `docker run`"),)}
+UNUSED = {"facts": (AgentFact(Code.SETTINGS_NOT_IN_USE, "is not in use"),)}
+NOTIFY = {"facts": (AgentFact(Code.NOTIFY_FAILED, "it timed out"),)}
 CASES = [
     # the reports of holder and standby, the standby's state, the finding and words in it
     ({}, None, Status.WAITS, None, ""),
@@ -93,8 +94,8 @@ CASES = [
         "address-conflict",
         "02:00 also has",
     ),
-    ({}, {"settings": "is not in use"}, Status.WAITS, "service-setup", "on n2: is not in use"),
-    ({}, {"warnings": ("pgrep",)}, Status.WAITS, "service-setup", "on n2: pgrep"),
+    ({}, UNUSED, Status.WAITS, "service-setup", "on n2: is not in use"),
+    ({}, NOTIFY, Status.WAITS, "notify-failed", "on n2: it timed out"),
     ({}, {"check": "pending"}, Status.UNFIT, "service-no-standby", "has no result yet"),
     ({"failed_jobs": ("a.service",)}, {}, Status.WAITS, "side-job-failed", "-u a.service"),
     (MASKED, {}, Status.WAITS, "service-setup", "a restart would fail"),
@@ -114,9 +115,6 @@ CASES = [
     ),
     ({}, {}, Status.UNFIT, "service-no-standby", Status.UNFIT),
     ({}, {"exclusive": True}, Status.UNFIT, None, ""),
-    (KILLS, KILLS, Status.WAITS, None, ""),
-    (KILLS, SLICE, Status.WAITS, "service-unprotected", "the agent on n2 is older"),
-    (SLICE, SLICE, Status.WAITS, "service-unprotected", "the agent on n1, n2 is older"),
     ({}, CLIENT, Status.WAITS, "service-unprotected", "on n2: app.service runs `docker run`"),
     (CLIENT, CLIENT, Status.WAITS, "service-unprotected", "on n1, n2: app.service runs"),
 ]
@@ -129,7 +127,7 @@ async def test_the_reports_of_agents_cause_the_expected_findings(autojump_clock,
         for ours, theirs, state, code, words in CASES:
             await holder.report(RUNNING, **ours)
             await standby.join(state)
-            if theirs is not None:  # an agent of raftd 0.2 writes none
+            if theirs is not None:  # the agent has not reported yet
                 await standby.report(WAITING, **theirs)
             seen = await of_the_unit(cluster["n1"])
             assert list(seen) == ([code] if code else []), (ours, theirs)
@@ -270,7 +268,9 @@ async def test_a_set_that_may_not_have_served_stays_a_finding_while_it_changes(
         for before, expected in (
             ({"phase": RUNNING}, []),
             ({"phase": RUNNING, "units": (UNIT,)}, ["service-slow"]),
-            ({"phase": RUNNING, "settings": "its set has grown"}, ["service-slow"]),
+            ({"phase": RUNNING, "facts": (AgentFact(Code.SET_INCOMPLETE, "a"),)}, ["service-slow"]),
+            ({"phase": RUNNING, "facts": (AgentFact(Code.UNCODED, "a"),)}, ["service-slow"]),
+            ({"phase": RUNNING, **UNUSED}, []),
             ({"phase": agents.HOLDING}, ["service-slow"]),
         ):
             await agent.report(**before)

@@ -23,7 +23,7 @@ from raftd.state_machine.kv.commands import (
     Transaction,
     Txn,
 )
-from tests.raftd.api.callers import MEMBER, REMOTE, ROOT, code_of, serving, take
+from tests.raftd.api.callers import MEMBER, REMOTE, ROOT, code_of, take
 from tests.raftd.node.cluster import running, until
 
 ALL = b"\0", b"\0"
@@ -35,7 +35,7 @@ async def following(directory):
     async with running(directory) as cluster:
         leader = await cluster.leader()
         node = cluster["n2" if leader.node.name == "n1" else "n1"].node
-        await until(lambda: node.feature_level >= features.RELEASE_0_2)
+        await until(lambda: node.feature_level >= features.BASELINE)
         yield Api(node, reload=bool), node
 
 
@@ -89,23 +89,9 @@ async def test_reads_and_bad_requests_stay_out_of_the_log(autojump_clock, tmp_pa
         assert node.core.state.commit_index == last
 
 
-async def test_etcd_operations_are_refused_below_feature_level_2(autojump_clock, tmp_path):
-    async with serving(tmp_path, features.CHECKS) as (api, _):
-        for call in (
-            select(api, b"k"),
-            do(api, Remove(b"k")),
-            api.intervals.compact(1, **REMOTE),
-            api.remote_leases.grant(9000, 5, **ROOT),
-            api.remote_leases.time_to_live(1, keys=False, **ROOT),
-        ):
-            assert await code_of(call) == Code.NOT_UPGRADED
-
-
-async def test_a_request_of_etcds_maximum_size_needs_feature_level_2(autojump_clock, tmp_path):
+async def test_a_request_of_etcds_maximum_size_fits_into_an_entry(autojump_clock, tmp_path):
     value = bytes(1536 << 10)
-    async with serving(tmp_path / "old", features.CHECKS) as (api, _):
-        assert await code_of(api.store.put(b"k", value, **ROOT)) == Code.TOO_LARGE
-    async with following(tmp_path / "new") as (api, _):
+    async with following(tmp_path) as (api, _):
         done = await do(api, Assign(b"k", value), Select(b"k"))
         assert done.results[1].items[0].value == value
         assert await code_of(do(api, Assign(b"k", bytes(2 << 20)))) == Code.TOO_LARGE

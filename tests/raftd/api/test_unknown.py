@@ -1,6 +1,5 @@
 """A node that cannot examine the services never reports less than a healthy node would."""
 
-import msgspec
 import pytest
 import trio
 
@@ -20,7 +19,7 @@ async def hang(*_, **__):
 
 
 async def judged(host):
-    return check.evaluate(msgspec.to_builtins(await health(host).status(caller=DAEMON)))
+    return check.evaluate(await health(host).status(caller=DAEMON))
 
 
 @pytest.mark.parametrize("fault", ["deaf", "diverged", "slow reads"])

@@ -69,7 +69,7 @@ async def doors(directory, *, needs_login=True):
         scheduler = await stack.enter_async_context(Scheduler().open())
         scheduler.in_thread, made = slowly, []
         for host in await cluster.followers():
-            await until(lambda host=host: host.node.feature_level >= features.RELEASE_0_3)
+            await until(lambda host=host: host.node.feature_level >= features.BASELINE)
             api = Api(host.node, reload=bool)
             api.leases._renewer.boot_clock = trio.current_time
             port = Port(scheduler, api, Etcd(plaintext_needs_login=needs_login), directory)

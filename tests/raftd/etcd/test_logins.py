@@ -9,8 +9,6 @@ from raftd.api.auth.client_list import Client
 from raftd.api.auth.logins import LIFETIME
 from raftd.errors import Invalid, Refused
 from raftd.etcd import attempts, callers, status
-from raftd.node.node import Node
-from raftd.state_machine import features
 from tests.raftd.api.callers import ROOT
 from tests.raftd.etcd.logins import APP, WATCH, cheap_hashes, doors  # noqa: F401
 
@@ -190,9 +188,6 @@ async def test_a_client_never_gains_a_credential_implicitly(autojump_clock, tmp_
         await one.add(password=None, name="named")
         assert (await one.add(name="named")).is_known_by_common_name
         assert (await one.add(password="", name="named")).encode() == b'{"write":["L2FwcC8="]}'
-        monkeypatch.setattr(Node, "feature_level", features.RELEASE_0_2)
-        with pytest.raises(Refused, match=r"raftd 0\.3\.0 or later on all members"):
-            await one.add()
 
 
 def test_a_hash_that_etcd_has_made_is_checked():

@@ -1,18 +1,17 @@
 """Once a change to a client's entry has returned, no node accepts its old rights for a write or a
 keep-alive, not even a node that has not applied the change."""
 
-import re
 from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 import trio
-from msgspec.structs import replace
 
 from raftd.api.auth import password_hash
 from raftd.api.auth.client_list import Client
+from raftd.errors import NoQuorum
 from raftd.http.connection import Client as Connected
-from raftd.state_machine import features
 from raftd.state_machine.kv.guards import OUTDATED
+from raftd.wire.client_messages import KeepAliveRequest
 from tests.raftd.api.callers import ROOT
 from tests.raftd.api.leasing import CALM
 from tests.raftd.etcd.virtual import port_of
@@ -47,28 +46,15 @@ async def _in_place(function, *arguments):
     return function(*arguments)
 
 
-async def outdated(change):
-    """Return the members that the warnings of a change list."""
-    return re.findall(r"have not confirmed the change: (.*?)\. ", "".join((await change)[-1]))
-
-
-async def start(cluster, name, level):
-    cluster.settings = replace(cluster.settings, feature_level=level)
-    await cluster.start(name)
-
-
 @asynccontextmanager
-async def ports(directory, level=features.RELEASE_0_4):
+async def ports(directory):
     """Yield the ports of the leader and of a follower, and the headers of the client "app", which
-    has lease 7. The third node, n3, supports only `level`."""
+    has lease 7."""
     async with AsyncExitStack() as stack:
-        made = running(directory, raft=CALM, started=("n1", "n2"))
-        cluster = await stack.enter_async_context(made)
-        await start(cluster, "n3", level)
+        cluster = await stack.enter_async_context(running(directory, raft=CALM))
         if (await cluster.leader()).name != "n1":
             await until(lambda: cluster["n1"].node.core.state.leader)
             await cluster["n1"].node.transfer_leadership("n1", timeout=5)
-        await until(lambda: all(h.node.feature_level == level for h in cluster.hosts.values()))
         leader, follower = [
             await stack.enter_async_context(port_of(cluster, cluster[name], directory))
             for name in ("n1", "n2")
@@ -90,7 +76,7 @@ async def test_no_node_accepts_the_old_rights(autojump_clock, tmp_path, change):
     async with ports(tmp_path) as (leader, follower, headers):
         stream = await follower.begin("LeaseKeepAlive", {"ID": 7}, headers=headers)
         follower.host.stalled = trio.Event()
-        assert not await outdated(CHANGES[change](leader.port.api.clients))
+        await CHANGES[change](leader.port.api.clients)
         times = leader.host.node.leases._times
         renewed_at = times._renewed[7]
         stream.send({"ID": 7})
@@ -131,34 +117,9 @@ async def test_a_waiter_whose_password_changes_leaves_the_queue(autojump_clock, 
         assert (await leader.call("Range", key=b"/app/lock/7")).count == 0
 
 
-@pytest.mark.parametrize("change", CHANGES)
-async def test_below_level_4_the_outdated_members_are_listed(autojump_clock, tmp_path, change):
-    async with ports(tmp_path, features.RELEASE_0_3) as (leader, follower, _):
-        clients = leader.port.api.clients
-        assert not await outdated(clients.add("app", Client(all=True), **ROOT))
-        follower.host.stalled = trio.Event()
-        assert await outdated(CHANGES[change](clients)) == ["n2"]
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("is_removed", [False, True])
-async def test_a_node_that_has_not_applied_level_4_is_no_way_around(
-    autojump_clock, tmp_path, is_removed
-):
-    """Its calls wait until it has caught up, and are checked then."""
-    async with ports(tmp_path, features.RELEASE_0_3) as (leader, follower, headers):
-        await leader.cluster.crash("n3")
-        await leader.wait(11)  # the leader now waits for the missing member
-        await start(leader.cluster, "n3", features.RELEASE_0_4)
-        follower.host.stalled = trio.Event()
-        await until(lambda: leader.host.node.feature_level == features.RELEASE_0_4)
-        if is_removed:
-            await CHANGES["removal"](leader.port.api.clients)
-        names = "Put", "LeaseKeepAlive"
-        calls = [await follower.begin(name, WRITES[name], headers=headers) for name in names]
-        await follower.wait(0.5)
-        assert [(each.status, each.responses) for each in calls] == [(None, [])] * 2
-        follower.host.stalled.set()
-        await follower.wait(1.5)
-        assert [len(each.responses) for each in calls] == [0 if is_removed else 1] * 2
-        assert (await leader.call("Range", key=b"/app/new")).count == (0 if is_removed else 1)
+async def test_a_keep_alive_without_the_entrys_revision_is_no_way_around(autojump_clock, tmp_path):
+    """A node of 0.7.0 sends it until it has applied feature level 4."""
+    async with ports(tmp_path) as (leader, follower, _):
+        request = KeepAliveRequest((7,), timeout_ms=1000)
+        with pytest.raises(NoQuorum, match="n2 has not applied feature level 4"):
+            await leader.host.node.leases.handle_keep_alive(request, follower.host.name)

@@ -10,10 +10,10 @@ from hypothesis import strategies as st
 
 from raftd.api.kv.endpoints import Endpoint
 from raftd.config.config import ConfigError, load
-from raftd.config.settings import InvalidSetting
 from raftd.config.urls import parse_url
 from raftd.etcd.cluster import client_urls
 from raftd.http.connection import Client
+from raftd.setting_table import InvalidSetting
 
 
 def written(directory, table):

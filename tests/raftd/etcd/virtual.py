@@ -11,6 +11,7 @@ from raftd.config.etcd import Etcd
 from raftd.etcd.methods import grpc_path
 from raftd.etcd.port import Port
 from raftd.scheduler.scheduler import Scheduler
+from raftd.state_machine import features
 from tests.raftd.api.leasing import CALM
 from tests.raftd.etcd.clients import BY_NAME, response_of
 from tests.raftd.http.wire import Server, Streams
@@ -95,7 +96,7 @@ async def port_of(cluster, host, directory):
     async with Scheduler().open() as scheduler:
         api = Api(host.node, reload=bool)
         api.leases._renewer.boot_clock = trio.current_time
-        await api.endpoints.until_upgraded()
+        await host.node.until_feature_level(features.BASELINE)
         port = Port(scheduler, api, Etcd(), directory)
         scheduler.in_task(port.serve)
         async with Server(scheduler, listener=port.listener) as server:

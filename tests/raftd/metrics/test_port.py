@@ -8,9 +8,10 @@ import trio
 
 from raftd.api.base.access import DAEMON
 from raftd.api.metrics.families import HELP
-from raftd.config.metrics import CHECKS, Metrics
-from raftd.config.settings import InvalidSetting
+from raftd.config.config import TABLES
+from raftd.config.metrics import Metrics
 from raftd.metrics.port import Port
+from raftd.setting_table import InvalidSetting
 from raftd.state_machine.kv.locks import key_of
 from raftd.workloads import disks
 from raftd.workloads.keys import UNITS
@@ -156,7 +157,7 @@ async def test_head_is_served_and_other_paths_and_methods_are_rejected(autojump_
 
 
 def test_listen_accepts_only_plaintext_addresses_with_a_port():
-    check = CHECKS["listen"]
+    check = TABLES["metrics"]["listen"].check
     assert check("[::1]:9723") == check(["http://[::1]:9723/"]) != check("") == check([])
     for wrong in (9723, True, ":9723", "host", "https://a:1", "tcp://a:1", ["a:1", "a:1"], [""]):
         with pytest.raises(InvalidSetting, match=r".; use "):

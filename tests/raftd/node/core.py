@@ -17,7 +17,7 @@ from raftd.scheduler.scheduler import Scheduler
 
 def core(scheduler: Scheduler, *, state: Any = None, disk: Any = None, machine: Any = None) -> Core:
     raft: Any = SimpleNamespace(
-        state=state, changed=lambda: None, set_may_lead=bool, set_reluctant=bool, reached_level=bool
+        state=state, changed=lambda: None, set_may_lead=bool, set_reluctant=bool
     )
     disk = disk or SimpleNamespace()
     disk.standing = SimpleNamespace(drained=False)

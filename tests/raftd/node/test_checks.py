@@ -288,17 +288,12 @@ async def test_a_feature_waits_for_the_last_old_member(
         )
         await cluster.crash("n1")
         await cluster.start("n1")
-        leader = await cluster.leader()
-        await leader.put("a", "1")
-        await trio.sleep(100)
+        await trio.sleep(30)
         for host in cluster.hosts.values():
             assert context(host).level == 0
             assert host.disk._document.format == 1
             assert host.store.context == b""
         await cluster.crash("n1")
-        await leader.put("b", "1")
-        await trio.sleep(100)
-        assert context(leader).level == 0, "a member that does not answer may be an old one"
         cluster.settings = new
         await cluster.start("n1")
         await checked(cluster)

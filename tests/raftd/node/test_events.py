@@ -4,23 +4,22 @@ from __future__ import annotations
 
 import random
 
-import msgspec
 import pytest
 import trio
 
 from raftctl.diagnosis.explain.leaders import changes
 from raftctl.diagnosis.explain.records import Records
 from raftd.node.admin import speeds
-from raftd.node.events.event import MAX_EVENTS, RecordedEvent
-from raftd.node.events.file import FILE_BYTES, SLOT_BYTES, EventFile
+from raftd.node.events.file import FILE_BYTES, MAX_EVENTS, SLOT_BYTES, EventFile
 from raftd.node.events.recorder import MAX_REPEATS
 from raftd.raft.messages import AppendEntriesRequest
+from raftd.reports import RecordedEvent
 from tests.raftd.node.cluster import running
 
 
 async def last_change(host):
     await trio.sleep(5)
-    return changes(Records(msgspec.to_builtins(await host.node.events(1))))[-1]
+    return changes(Records(await host.node.events(1)))[-1]
 
 
 async def test_partition_is_named_only_with_the_records_of_both_sides(tmp_path, autojump_clock):

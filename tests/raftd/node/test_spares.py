@@ -38,18 +38,6 @@ async def change(host, wanted, *, dry_run=True, force=False):
     return await host.node.change_members(wanted, dry_run=dry_run, force=force, timeout=5)
 
 
-def as_release_0_6(host):
-    """Make a node report no history, and assess changes only by which voters respond."""
-    view, members = host.node.status_view, host.node.members
-    report = view.report
-    view.report = lambda: replace(report(), due_index=None, voters=(), outgoing_voters=())
-
-    async def assess_only(wanted, *_):
-        return members._assess(wanted)
-
-    members._assess_and_change = assess_only
-
-
 async def test_the_other_voters_must_not_stop_while_one_lags(tmp_path):
     async with running(tmp_path) as cluster:
         leader, other, slow = await with_lagging(cluster)
@@ -119,13 +107,12 @@ async def test_a_joint_configuration_needs_a_spare_in_each_half(tmp_path):
         reports = {host.name: host.node.report() for host in hosts}
         leader = replace(reports[names[0]], voters=names[:3], outgoing_voters=names[2:])
         state = hosts[0].node.core.state
-        spares = Spares(leader, reports, state.configuration, state.settings)
+        spares = Spares(leader, reports, state.settings)
         assert (spares.failures_tolerated, spares.needed()) == (0, set(names[2:4]))
 
 
-@pytest.mark.parametrize("is_old", [False, True])
 @pytest.mark.long
-async def test_the_verdict_does_not_flap_under_load_and_leadership_transfers(tmp_path, is_old):
+async def test_the_verdict_does_not_flap_under_load_and_leadership_transfers(tmp_path):
     async def write(host):
         while True:
             await host.put("a", "1")
@@ -133,8 +120,6 @@ async def test_the_verdict_does_not_flap_under_load_and_leadership_transfers(tmp
 
     async with running(tmp_path) as cluster, trio.open_nursery() as nursery:
         leader, (other, asked) = await cluster.leader(), await cluster.followers()
-        if is_old:
-            as_release_0_6(leader)
         nursery.start_soon(write, leader)
         await trio.sleep(1)
         for successor in (other, leader) * 2:
@@ -156,16 +141,6 @@ async def test_only_the_lagging_voter_can_be_removed_without_force(tmp_path):
         assert not (await change(other, ReplaceMember(slow.name, "n9", "tcp://x.test:1"))).refused
         assert (await change(other, moved, dry_run=False, force=True)).index
         assert (await change(other, RemoveMember(slow.name), dry_run=False)).index
-
-
-async def test_followers_apply_the_rule_if_the_leader_runs_0_6(tmp_path):
-    async with running(tmp_path) as cluster:
-        leader, other, slow = await with_lagging(cluster)
-        as_release_0_6(leader)
-        for asked in (other, slow):
-            assert await verdict(asked) == (0, {leader.name, other.name})
-            assert BEHIND in (await change(asked, RemoveMember(other.name))).refused
-            assert not (await change(asked, RemoveMember(slow.name))).refused
 
 
 @pytest.fixture

@@ -17,10 +17,8 @@ def test_a_promise_counts_only_in_its_own_term():
     assert state.commit_index == 2
 
 
-def test_a_leader_promises_nothing_until_all_members_know_promises():
+def test_a_leader_promises_nothing_to_a_non_member():
     network = in_role(Role.LEADER)
     raft = network["n1"].running
-    assert not raft.promise("n2", 1)
-    raft.use_shortcuts()
     assert raft.promise("n2", 1)
     assert not raft.promise("stranger", 1)

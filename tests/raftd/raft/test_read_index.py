@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from raftd.raft import overlap
 from raftd.raft.configuration import Configuration
 from raftd.raft.messages import AppendEntriesRequest, AppendEntriesResponse
 from raftd.raft.raft import NotLeader
@@ -105,9 +106,10 @@ def test_reads_that_come_together_share_a_round() -> None:
     assert network["n1"].reads == dict.fromkeys(tickets, 2)
 
 
-def test_a_read_that_came_during_a_round_gets_the_next_one() -> None:
+def test_a_read_that_came_during_a_round_gets_the_next_one(monkeypatch) -> None:
     """6.4: a round proves leadership only for the time when it began. With one follower down, too,
-    the read does not wait for the next heartbeat."""
+    a read that finds all rounds in use does not wait for the next heartbeat."""
+    monkeypatch.setattr(overlap, "MAX_ROUNDS", 1)
     network = leading()
     network.crash("n3")
     network.lose_all()

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+import ssl
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
 
 import msgspec
-import pynng
 import pytest
 import trio
 
@@ -16,7 +16,7 @@ from raftd.config.credentials import Credentials, CredentialsError
 from raftd.transport import transport as calling_end
 from raftd.transport.transport import Transport, Unreachable
 from raftd.transport.trust import VerifiedPeer
-from tests.raftd.transport.keys import nng_tls
+from tests.raftd.transport.requester import Requester
 from tests.raftd.transport.wire import (
     REQ_HELLO,
     eventually,
@@ -143,18 +143,15 @@ async def test_unencrypted_requests_reach_no_handler(place: Path) -> None:
             await stream.aclose()
 
 
-async def test_the_tls_of_release_0_1_works_in_both_directions(place: Path) -> None:
-    large, old = bytes(range(256)) * 400, of(place, "node2")
-    async with transport(Echo(), LISTEN, credentials=of(place, "node1")) as new:
-        with trio.fail_after(20), pynng.Req0(tls_config=nng_tls(old, "node1")) as asking:
-            asking.dial(new.address, block=False)
-            await asking.asend(large)
-            assert await asking.arecv() == large
-        with trio.fail_after(20), pynng.Rep0(tls_config=nng_tls(old)) as answering:
-            assert await trouble(new, "node2", answering.listen(LISTEN).url) is None
-            answer = new.call("node2", large, 20)
-            await answering.asend(await answering.arecv())
-            assert await answer == large
+async def test_a_member_needs_tls_1_3(place: Path) -> None:
+    def ask(address: str, version: ssl.TLSVersion) -> bytes:
+        with Requester(address, of(place, "node2"), version) as requester:
+            return requester.call(b"x")
+
+    async with transport(Echo(), LISTEN, credentials=of(place, "node1")) as node:
+        assert await trio.to_thread.run_sync(ask, node.address, ssl.TLSVersion.TLSv1_3) == b"x"
+        with pytest.raises(ssl.SSLError):
+            await trio.to_thread.run_sync(ask, node.address, ssl.TLSVersion.TLSv1_2)
 
 
 async def test_connections_with_a_revoked_certificate_end(tmp_path: Path) -> None:

@@ -15,7 +15,6 @@ from raftd import errors
 from raftd.api.api import Api
 from raftd.api.leases.leases import Leases
 from raftd.node.admin.reseeding import Reseeded
-from raftd.node.integrity.monitor import DamageReport, VerificationReport
 from raftd.node.node import Node
 from raftd.raft.changes import (
     AddMember,
@@ -29,12 +28,14 @@ from raftd.raft.configuration import Configuration
 from raftd.reports import (
     ChangeReport,
     ClusterStatus,
+    DamageReport,
     LogEntry,
     LogInfo,
     MemberStatus,
     QuorumReport,
     SegmentInfo,
     SnapshotInfo,
+    VerificationReport,
 )
 from raftd.scheduler.future import Future
 from raftd.state_machine import features
@@ -231,19 +232,19 @@ class FakeNode:
         )
         must_stay = ("node1",)
         return ClusterStatus(
-            "node1",
-            "ab" * 16,
-            "leader",
-            3,
-            "node1",
-            1,
-            True,
-            self.problem,
-            2,
-            2,
-            0,
-            must_stay,
-            members,
+            node="node1",
+            cluster_id="ab" * 16,
+            role="leader",
+            term=3,
+            leader="node1",
+            leader_since_ms=1,
+            writable=True,
+            reason=self.problem,
+            voters=2,
+            quorum=2,
+            failures_tolerated=0,
+            must_not_stop=must_stay,
+            members=members,
         )
 
     def log_info(self) -> LogInfo:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import math
 
-import msgspec
-
 from raftd.node import backoff
 from raftd.node.admin import degradation, speeds, status
 from raftd.node.admin.degradation import Degradation
@@ -19,8 +17,6 @@ from raftd.node.lag import Lag
 from raftd.node.peers import exchange, peers
 from raftd.node.peers.admission import Admission
 from raftd.node.requests import forwarding
-from raftd.scheduler.future import Future
-from raftd.wire.client_messages import ReportResponse
 from tests.simulation.mutations import mutation
 from tests.simulation.stories import degraded as stories
 
@@ -139,16 +135,6 @@ def priority_ignores_speed(patches):
         return set(voters)
 
     patches.set(Leadership, "_fast_enough", everybody)
-
-
-@mutation("0.3.0 does not see a back-off", story=stories.slow_node_beside_old_members)
-def back_off_is_hidden_from_old_members(patches):
-    def handle_report(self, request):
-        if request.vitals or request.probe:
-            return original(self, request)
-        return Future.done(ReportResponse(msgspec.msgpack.encode(self.report())))
-
-    original = patches.set(status.Status, "handle_report", handle_report)
 
 
 # ---- a leader steps down in vain

@@ -85,7 +85,10 @@ def stuck_leader_stays(patches):
     _never_leaves_for(patches, "stuck")
 
 
-@mutation("a successor need not be able to call", story=stories.preferred_old_node_makes_no_calls)
+@mutation(
+    "a successor need not be able to call",
+    story=stories.preferred_node_makes_no_calls_after_its_probes,
+)
 def mute_successor(patches):
     patches.set(Leadership, "_callers", lambda self: set(self._state.peers))
 
@@ -126,14 +129,6 @@ def ages_too_late(patches):
         return original(self, now) if now - self._aged >= lease_times.AGE_INTERVAL else []
 
     original = patches.set(lease_times.LeaseTimes, "ages", ages)
-
-
-@mutation("below level 3, no follower has to call", story=stories.first_leader_takes_no_calls)
-def all_members_may_be_quiet(patches):
-    def callers(self):
-        return set(self._state.peers) if self._may_have_quiet_members else original(self)
-
-    original = patches.set(Leadership, "_callers", callers)
 
 
 # ---- clocks

@@ -267,11 +267,11 @@ def refusal_is_ignored(patches):
     patches.edit(Ballot, "_take", "self.lost |= response.lost", "pass")
 
 
-@mutation("the voters also renew earlier sessions", story=stories.sessions_across_the_upgrade)
-def path_by_feature_level(patches):
-    patches.edit(
-        SessionRenewer, "_keep_alive", "sessions[0].is_direct", "self._node.feature_level >= 4"
-    )
+@mutation(
+    "the voters also renew ordinary leases", story=stories.ordinary_session_beside_a_direct_one
+)
+def voters_renew_all_sessions(patches):
+    patches.edit(SessionRenewer, "_keep_alive", "sessions[0].is_direct", "True")
 
 
 @mutation("a node that hears no responses keeps renewing", story=holders.deaf_holder)

@@ -7,7 +7,7 @@ the status is truthful        a healthy node that has been unable to write for 1
                               cannot write, with a critical finding
 a hung disk is a disk fault   the findings about its node do not blame the network
 leadership does not flap      also if all hosts are equally slow, if disks hang, and with
-                              priorities, drained nodes and members of 0.3.0
+                              priorities and drained nodes
 
 degradations.py has the faults.
 """
@@ -19,13 +19,11 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 from random import Random
 
-import msgspec
 import trio
 
 from raftd.api.base.access import Caller
 from raftd.findings import CRITICAL
 from raftd.state_machine.kv.commands import Get, Put, encode
-from raftd.wire.client_messages import ReportRequest
 from tests.simulation.scenarios import degradations
 from tests.simulation.scenarios.degradations import KINDS, LARGE_KINDS
 from tests.simulation.scenarios.locks import EXPECTED_ERRORS
@@ -77,11 +75,7 @@ class Degraded:
             faults = {name: random.choice(KINDS) for name in names[: len(names) // 2]}
             if {*faults.values()} & {*LARGE_KINDS}:
                 self.large_bytes = random.choice((3000, 20_000))
-            old = names[len(faults) :][: random.randint(1, 4)] if dice < 0.35 else ()
-            if old:
-                await self.beside_old_members(faults, old, most_changes=4 + 4 * len(faults))
-            else:
-                await self.minority(faults)
+            await self.minority(faults)
 
     async def _calm_down(self):
         """Wait until the earlier faults have no effect on leadership any more."""
@@ -114,13 +108,6 @@ class Degraded:
         ranks = [each.rank for each in self._world.up if each.name not in self.faults]
         leader = self._world.leader()
         return leader is not None and leader.rank < max(ranks)
-
-    async def beside_old_members(self, faults, old, most_changes):
-        """A leader of 0.3.0 returns leadership by priority each time that a back-off expires."""
-        for name in old:
-            as_release_0_3(self._world.nodes[name].process)
-        async with self.faulty(faults):
-            await self._watch(most_changes)
 
     async def all_alike(self, kind, share=0.4):
         await self.outage(dict.fromkeys(self._world.nodes, kind), share)
@@ -214,9 +201,9 @@ class Degraded:
             await trio.sleep(self._timeout * self._random.uniform(0.2, 0.8))
 
     def _is_exempt(self, name):
-        """A status takes as long as the node is stopped, and 0.3.0 does not report all outages."""
+        """A status takes as long as the node is stopped."""
         host = self._world.nodes[name]
-        return host.run_period or host.stalls or getattr(host.process, "is_old", False)
+        return host.run_period or host.stalls
 
     async def _check_status(self, process):
         self._world.count("status during an outage")
@@ -275,32 +262,3 @@ class Degraded:
             with suppress(*EXPECTED_ERRORS):
                 await self._stage.revoke(self._world.up[0], self._lease)
             await trio.sleep(self._timeout)
-
-
-def as_release_0_3(process):
-    """Make a running node behave as 0.3.0 does: it neither measures nor replaces a slow leader."""
-
-    async def nothing():
-        pass
-
-    async def everybody(voters):
-        return set(voters)
-
-    def handle_report(request):
-        return answer(ReportRequest(request.vitals))
-
-    def report():
-        return msgspec.structs.replace(original(), save_ms=0, last_save_ms=0, uncommitted_ms=0)
-
-    async def ask_voters(*args):
-        reports = await ask(*args)
-        return {name: msgspec.structs.replace(each, failures=0) for name, each in reports.items()}
-
-    node, process.is_old = process.node, True
-    answer, original = node.status_view.handle_report, node.status_view.report
-    node.status_view.handle_report, node.status_view.report = handle_report, report
-    ask, node.leadership._ask_voters = node.leadership._ask_voters, ask_voters
-    node.degradation._compare = nothing
-    node.core.health.backoff.lost_leadership = bool
-    node.leadership._fast_enough = everybody
-    node._contacts._noticeable = math.inf

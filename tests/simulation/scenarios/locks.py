@@ -66,11 +66,14 @@ class WatchedLeases(Leases):
         """Accept any TTL. Leases that are too short for a real holder must be safe, too."""
         with Patches() as patches:
             patches.set(ttls, "check_session", lambda *_: None)
-            return super()._session_grant(ttl_ms, reserve_ms)
+            grant = super()._session_grant(ttl_ms, reserve_ms)
+        is_direct = self._world.now >= self._world.plan.direct_from
+        return grant if is_direct else LeaseGrant(grant.ttl_ms)
 
     def __init__(self, locks: Locks, process: Process) -> None:
         clock, world = process.host.lease_clock, process.world
         super().__init__(process.node, Store(process.node), lambda: clock.local(world.now))
+        self._world = world
         self._renewer = WatchedRenewer(locks, process, self._renewer.boot_clock)
 
 

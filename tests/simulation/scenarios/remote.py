@@ -55,8 +55,6 @@ class Remote:
         for entry, result in zip(entries, results, strict=True):
             if entry.body and entry.index > self.last_applied:
                 self.last_applied = entry.index
-                if getattr(decode_result(result), "code", None) == Code.NOT_UPGRADED:
-                    continue  # feature level 4 has overtaken it, and its node sends it again
                 self._apply(unwrapped(decode_command(entry.body)), entry.index, result)
 
     def _apply(self, command, index, result):

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable
 from random import Random
 from typing import TYPE_CHECKING
 
-from raftd.state_machine.features import SUPPORTED
 from tests.raftd.storage.simulation import SimulatedFiles
 from tests.simulation.simulator import flips
 from tests.simulation.simulator.coincidences import Coincidences
@@ -45,8 +43,6 @@ class Nemesis:
         }
 
     def start(self) -> None:
-        if 0 < self._world.plan.upgrade < math.inf:
-            self._world.at(self._world.plan.upgrade, self._upgrade)
         for kind, action in self._kinds.items():
             rate = self._world.plan.rates.get(kind)
             if rate is not None:
@@ -176,16 +172,6 @@ class Nemesis:
         self._world.count("planned stop")
         self._world.say(f"{process.name} is told to stop")
         process.order(process.prepare_to_end).when_done(lambda _: process.end())
-
-    def _upgrade(self) -> None:
-        """Restart one node that lacks feature level 4, and then the next."""
-        world = self._world
-        old = [each for each in world.up if each.node.core.settings.feature_level < SUPPORTED]
-        if old and not world.healed:
-            if not old[0].is_stopped:
-                world.count("upgrade")
-                self.stop_as_planned(old[0])
-            world.after(self._timeout / 2, self._upgrade)
 
     def _clock_rate(self) -> None:
         self.run_clock(self.victim(), self._random.choice((0.5, 0.9, 0.99, 1.01, 1.1, 2.0)))

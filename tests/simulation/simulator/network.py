@@ -257,7 +257,7 @@ class Network:
             self._carry(source, call.to, self._arrive, call)
 
     def _passes(self, call: Call) -> bool:
-        """Return whether a request about sessions arrives. Release 0.3.0 could not decode it."""
+        """Return whether a request about sessions arrives."""
         source = call.sender.name
         if call.sender.node.feature_level < features.RELEASE_0_4:
             text = f"{source} asks {call.to} about sessions before feature level 4"

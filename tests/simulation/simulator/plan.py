@@ -23,7 +23,7 @@ from raftd.node.peers import exchange
 from raftd.node.requests import lease_times, leases, queries
 from raftd.node.sessions import expiry, voter
 from raftd.raft.state import Settings
-from raftd.state_machine import features, readers
+from raftd.state_machine import readers
 from raftd.state_machine.kv import history
 from raftd.storage import verification
 
@@ -105,9 +105,11 @@ class Plan(msgspec.Struct, frozen=True):
     """Whether leases have the shipped constants, and their holders' clocks are slewed by 10 %."""
     grace: float = lease_times.GRACE
     """The grace period of direct leases. A shorter one lets them expire between the faults."""
-    upgrade: float = 0.0
-    """A node that starts before this time supports only feature level 3, so sessions use the
-    leader. At this time, the nodes are restarted in turn."""
+    direct_from: float = 0.0
+    """Sessions that begin before this time get ordinary leases, which the leader renews. Such
+    sessions exist in the data of old releases."""
+    has_voter_tasks: bool = True
+    """Whether the voters follow the direct leases. For that, each node reads when it starts."""
     watchers: int = 0
     """Clients that watch accounts, and as many that move amounts between these."""
 
@@ -138,14 +140,13 @@ class Plan(msgspec.Struct, frozen=True):
     def names(self) -> tuple[str, ...]:
         return tuple(f"n{number + 1}" for number in range(self.nodes))
 
-    def node_settings(self, name: str, now: float) -> NodeSettings:
+    def node_settings(self, name: str) -> NodeSettings:
         return NodeSettings(
             self.settings,
             snapshot_log_bytes=self.snapshot_log_bytes,
             log_tail_bytes=self.log_tail_bytes,
             check_interval=self.check_interval,
             priority=self.priorities.get(name, 1),
-            feature_level=features.SUPPORTED if now >= self.upgrade else features.RELEASE_0_3,
         )
 
     @property
@@ -374,17 +375,17 @@ def _with_keys(plan: Plan) -> Plan:
 def _with_lock(plan: Plan) -> Plan:
     """Every third seed has a lock, and fewer other clients. In most of them leaders come and go,
     while no clock is so wrong that leases have to last very long. Of five such seeds, three have
-    direct sessions, one stays below feature level 4, and one is upgraded during the faults."""
+    direct sessions, one has ordinary leases, and one changes to direct ones during the faults."""
     random = Random(f"lock {plan.seed}")
     lease_ms = int(plan.settings.election_timeout[1] * random.choice((700, 1000, 1500)))
     rates = plan.rates
     if random.random() < 0.8:
         rates = {kind: rate for kind, rate in rates.items() if kind not in WRONG_CLOCKS}
         rates |= {"frozen leader": 8.0, "leadership transfer": 2.0, "isolation": 6.0}
-    upgrade = (0.0, plan.duration / 3, 0.0, math.inf, 0.0)[plan.seed // 3 % 5]
+    direct_from = (0.0, plan.duration / 3, 0.0, math.inf, 0.0)[plan.seed // 3 % 5]
     if plan.degraded:
-        upgrade = 0.0
-    if not upgrade:
+        direct_from = 0.0
+    if not direct_from:
         lease_ms = random.choice((lease_ms, 500, 1000))
         rates = {"clean restart": 6.0} | rates
     return msgspec.structs.replace(
@@ -395,7 +396,7 @@ def _with_lock(plan: Plan) -> Plan:
         lease_ms=lease_ms,
         long_leases=random.random() < 0.3,
         grace=random.choice((0.3, 1.0, 2.0)),
-        upgrade=upgrade,
+        direct_from=direct_from,
     )
 
 
@@ -405,7 +406,7 @@ def _with_slewed_clocks(plan: Plan) -> Plan:
         plan,
         slewed=True,
         rates={kind: rate for kind, rate in plan.rates.items() if kind not in WRONG_CLOCKS},
-        lease_ms=15_000 if plan.upgrade else 2400,
+        lease_ms=15_000 if plan.direct_from else 2400,
         long_leases=False,
         grace=lease_times.GRACE,
     )

@@ -127,11 +127,13 @@ class Process:
                         self.disk,
                         GuardedMachine(self),
                         self.port,
-                        world.plan.node_settings(self.name, world.now),
+                        world.plan.node_settings(self.name),
                         rng=Random(f"dice {world.plan.seed} {self.name} {self.host.lives}"),
                         wall_clock=lambda: NOON + world.now + self.host.wall_offset,
                         keys=self.host.keys,
                     )
+                    if not world.plan.has_voter_tasks:
+                        self.node.renewals.voter.run = trio.sleep_forever
                     self._watch()
                     if self.host.differs:
                         self.distrust()

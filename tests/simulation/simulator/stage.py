@@ -65,7 +65,7 @@ FAST = msgspec.structs.replace(
     snapshot_log_bytes=1 << 20,
 )
 """For stories about speed: a quick network, quick disks, and no snapshots meanwhile."""
-BELOW_LEVEL_4 = msgspec.structs.replace(PLAN, upgrade=math.inf)
+ORDINARY_LEASES = msgspec.structs.replace(PLAN, direct_from=math.inf)
 """For stories about sessions that the leader renews."""
 PLANS: dict[Story, Plan] = {}
 """Of the stories that need other timeouts or delays."""

@@ -22,7 +22,7 @@ def story(function):
 async def _nodes(stage):
     """Return the nodes of a quiet cluster, the leader first."""
     await stage.leader()
-    await stage.until(lambda: all(each.state.has_shortcuts for each in stage.world.up))
+    await stage.until(lambda: all(each.node.feature_level for each in stage.world.up))
     await trio.sleep(0.3)
     return await stage.nodes()
 

@@ -11,7 +11,6 @@ from raftd.api.base.access import Caller
 from raftd.api.kv.store import Store
 from raftd.errors import CallFailed, NoQuorum
 from raftd.raft.messages import AppendEntriesRequest
-from raftd.state_machine import features
 from raftd.state_machine.kv.commands import (
     Changed,
     Delete,
@@ -27,7 +26,7 @@ from raftd.wire.client_messages import KeepAliveRequest, KeepAliveResponse
 from tests.simulation.simulator.stage import TIMEOUT
 from tests.simulation.simulator.violation import Violation
 from tests.simulation.stories.promises import _hide_saves
-from tests.simulation.stories.store import ROOT, _propose, _upgraded
+from tests.simulation.stories.store import ROOT, _propose, _writable_nodes
 
 REVOKED = "old rights are refused"
 SLOW = "slow renewals succeed"
@@ -64,7 +63,7 @@ async def rights_change(stage):
     """Immediately after each change, a random node acts on the earlier entry. A follower
     acknowledges the change before the leader knows that it is committed."""
     dice = Random(stage.world.plan.seed)
-    nodes = leader, asked, _ = await _upgraded(stage, features.RELEASE_0_4)
+    nodes = leader, asked, _ = await _writable_nodes(stage)
     await _propose(leader, LeaseGrant(60_000, LEASE), await _admit(leader))
     for change in dice.sample([Delete(ENTRY), Put(ENTRY, b"{}")] * 6, 12):
         caller, process = await _admit(leader), dice.choice(nodes)
@@ -81,7 +80,7 @@ async def rights_change(stage):
 
 async def removed_client_insists(stage):
     """Its refused keep-alives do not keep its lease from expiring."""
-    leader, follower, _ = await _upgraded(stage, features.RELEASE_0_4)
+    leader, follower, _ = await _writable_nodes(stage)
     caller = await _admit(leader)
     await _propose(leader, LeaseGrant(7000, LEASE), caller)
     await _propose(leader, Delete(ENTRY), ROOT)
@@ -94,7 +93,7 @@ async def removed_client_insists(stage):
 
 async def node_below_level_4(stage):
     """A follower sends what it would send if it had not applied feature level 4."""
-    leader, follower, _ = await _upgraded(stage, features.RELEASE_0_4)
+    leader, follower, _ = await _writable_nodes(stage)
     await _propose(leader, LeaseGrant(60_000, LEASE), await _admit(leader))
     await _propose(leader, Delete(ENTRY), ROOT)
     body = encode(OnBehalf(Put(b"app", b""), 0, "app"))
@@ -110,7 +109,7 @@ async def node_below_level_4(stage):
 async def slow_renewals(stage):
     """The responses to keep-alives take up to most of the TTL, or of the client's timeout."""
     dice = Random(stage.world.plan.seed)
-    _, follower, _ = await _upgraded(stage)
+    _, follower, _ = await _writable_nodes(stage)
     for ttl in 2, 7, 30, 90:
         lease, seconds = await stage.grant(follower, ttl), min(ttl, 7) * dice.uniform(0.75, 0.9)
         stage.delay(KeepAliveResponse, seconds)
@@ -121,7 +120,7 @@ async def slow_renewals(stage):
 
 async def lost_renewal(stage):
     """The first attempt is lost, and the leader stays the same."""
-    _, follower, _ = await _upgraded(stage)
+    _, follower, _ = await _writable_nodes(stage)
     lease, until = await stage.grant(follower, 7), stage.world.now + 1
     stage.world.network.detour = lambda message: (
         math.inf if isinstance(message, KeepAliveRequest) and stage.world.now < until else 0.0
@@ -132,7 +131,7 @@ async def lost_renewal(stage):
 
 async def transfer_after_a_restart(stage):
     """The command arrives before the leader's first heartbeat."""
-    _, follower, _ = await _upgraded(stage)
+    _, follower, _ = await _writable_nodes(stage)
     stage.delay(AppendEntriesRequest, 0.3)
     restarted = await stage.restart(follower)
     assert restarted.state.leader is None

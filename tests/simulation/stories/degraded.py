@@ -14,7 +14,7 @@ from raftd.state_machine import features
 from raftd.state_machine.kv.commands import Put, encode
 from raftd.wire.client_messages import ForwardRequest
 from tests.simulation.scenarios import degradations
-from tests.simulation.scenarios.degraded import QUICK, STABLE, TRUTHFUL, Degraded, as_release_0_3
+from tests.simulation.scenarios.degraded import QUICK, STABLE, TRUTHFUL, Degraded
 from tests.simulation.scenarios.locks import EXPECTED_ERRORS
 from tests.simulation.simulator.stage import FAST, PLANS, TIMEOUT
 from tests.simulation.simulator.violation import Violation
@@ -203,11 +203,9 @@ async def first_election_after_a_stall_fails(stage):
 
 @story
 async def leader_keeps_losing_its_quorum(stage):
-    """Each of its terms is too short for a comparison, and members of 0.3.0 keep returning
-    leadership to it by priority."""
-    leader, *others = await settled_nodes(stage, (2, 1, 1))
-    for process in others:
-        as_release_0_3(process)
+    """Each of its terms is too short for a comparison, and its priority keeps returning leadership
+    to it."""
+    leader, *_ = await settled_nodes(stage, (2, 1, 1))
     terms = 0
     with trio.move_on_after(200):
         while True:
@@ -301,15 +299,6 @@ async def preferred_node_has_an_erratic_disk(stage):
         nursery.cancel_scope.cancel()
     if leader.state.current_term != term:
         raise Violation(STABLE, f"its priority has made {slow.name} the leader")
-
-
-@story
-async def slow_node_beside_old_members(stage):
-    leader, other, third = await settled_nodes(stage, (2, 1, 1))
-    degraded = Degraded(stage.world)
-    degraded.large_bytes = 20_000
-    faults = {leader.name: "sends no large messages"}
-    await degraded.beside_old_members(faults, [other.name, third.name], most_changes=3)
 
 
 # ---- no other voter would be better

@@ -10,14 +10,14 @@ from tests.simulation.scenarios.remote import CALLER, RIGHT
 from tests.simulation.simulator.patches import Patches
 from tests.simulation.simulator.stage import TIMEOUT
 from tests.simulation.simulator.violation import Violation
-from tests.simulation.stories.store import ROOT, _propose, _upgraded
+from tests.simulation.stories.store import ROOT, _propose, _writable_nodes
 
 KEYS = [b"l/%d" % n for n in range(3)]
 
 
 async def keys_change_during_a_large_read(stage):
     """The pages have the old values until these are trimmed. Then the read fails."""
-    leader, follower, _ = await _upgraded(stage)
+    leader, follower, _ = await _writable_nodes(stage)
     intervals = Intervals(follower.node, Store(follower.node), Watches(follower.node))
     options = {"caller": CALLER, "timeout": TIMEOUT}
 

@@ -13,7 +13,6 @@ from raftd.raft.state import Role
 from raftd.state_machine import features
 from raftd.state_machine.kv.commands import Put, encode
 from tests.simulation.scenarios.clones import boot_clone
-from tests.simulation.scenarios.degraded import as_release_0_3
 from tests.simulation.scenarios.logins import Tokens
 from tests.simulation.scenarios.majority import DAYS_40, SERVES, Majority
 from tests.simulation.simulator.stage import PLAN, PLANS, TIMEOUT
@@ -153,12 +152,11 @@ async def leader_takes_no_calls(stage):
 
 @story
 async def first_leader_takes_no_calls(stage):
-    """One member hears nobody from the start, so the cluster cannot raise its feature level."""
+    """One member hears nobody from the start, so the first leader never has all members."""
     majority = Majority(stage.world)
     majority.strike(stage.world.nodes["n5"], "deaf")
     leader = await stage.leader()
     majority.strike(leader.host, "takes no calls")
-    assert leader.node.feature_level < features.RELEASE_0_3
     await _within(stage, 15, lambda: not leader.leads, SERVES, f"{leader.name} still leads")
     majority.repair()
 
@@ -179,10 +177,14 @@ async def preferred_node_makes_no_calls(stage):
 
 
 @story
-async def preferred_old_node_makes_no_calls(stage):
-    """A node of 0.3.0 sends no probes whose failure would reveal this."""
+async def preferred_node_makes_no_calls_after_its_probes(stage):
+    """No measurement of its speed reveals this."""
+
+    async def everybody(voters):
+        return set(voters)
+
     leader, mute, _ = await _nodes(stage)
-    as_release_0_3(mute)
+    leader.node.leadership._fast_enough = everybody
     await _prefer_mute_node(stage, leader, mute)
 
 

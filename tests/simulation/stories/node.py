@@ -21,7 +21,7 @@ from raftd.scheduler.future import Future
 from raftd.state_machine.kv.commands import Put, decode_result, encode
 from raftd.wire.client_messages import KeepAliveResponse
 from tests.simulation.simulator.process import Process
-from tests.simulation.simulator.stage import BELOW_LEVEL_4, PLANS, TIMEOUT, Stage, Story
+from tests.simulation.simulator.stage import ORDINARY_LEASES, PLANS, TIMEOUT, Stage, Story
 from tests.simulation.simulator.violation import Violation
 
 ALL: dict[str, Story] = {}
@@ -34,8 +34,8 @@ def story(function: Story) -> Story:
 
 
 def leader_path_story(function: Story) -> Story:
-    """The cluster stays below feature level 4, so the leader renews sessions."""
-    PLANS[function] = BELOW_LEVEL_4
+    """The sessions have ordinary leases, so the leader renews them."""
+    PLANS[function] = ORDINARY_LEASES
     return story(function)
 
 
@@ -234,7 +234,7 @@ async def waiter_without_a_key(stage: Stage) -> None:
 
 def lan_story(function: Story) -> Story:
     settings = Settings(election_timeout=(0.2, 0.4), heartbeat_interval=0.05)
-    PLANS[function] = msgspec.structs.replace(BELOW_LEVEL_4, settings=settings)
+    PLANS[function] = msgspec.structs.replace(ORDINARY_LEASES, settings=settings)
     return story(function)
 
 

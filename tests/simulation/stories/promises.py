@@ -27,7 +27,7 @@ def story(function):
 async def _nodes(stage):
     """The leader comes first. The cluster is quiet."""
     await stage.leader()
-    await stage.until(lambda: all(each.state.has_shortcuts for each in stage.world.up))
+    await stage.until(lambda: all(each.node.feature_level for each in stage.world.up))
     await trio.sleep(0.3)
     return await stage.nodes()
 
@@ -216,10 +216,10 @@ async def witness_is_ahead_of_the_leader(stage):
     stage.heal()
 
 
-# From feature level 4, each node reads when it starts. That read would tell the leader what the
-# node has saved, and make the leader give promises to the third node, too.
+# A voter's task reads when the node starts. That read would tell the leader what the node has
+# saved, and make the leader give promises to the third node, too.
 PLANS[follower_forgets_its_commit] = PLANS[witness_is_ahead_of_the_leader] = (
-    msgspec.structs.replace(FAST, upgrade=math.inf)
+    msgspec.structs.replace(FAST, has_voter_tasks=False)
 )
 
 

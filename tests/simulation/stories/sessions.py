@@ -13,7 +13,6 @@ from raftd.api.base.access import Caller
 from raftd.errors import LeaseLost, NoQuorum
 from raftd.node.requests.lease_times import GRACE, LONG_TTL_MS
 from raftd.raft.changes import DemoteMember, PromoteMember
-from raftd.state_machine import features
 from raftd.state_machine.kv.leases import FOUNDING
 from raftd.wire.client_messages import CloneRequest, RelayedRead, SessionsRequest
 from tests.simulation.scenarios.clones import boot_clone
@@ -384,20 +383,16 @@ async def snapshots_hide_a_change(stage):
     await stage.ended(lease)
 
 
-# ---- upgrades, restores and clones
+# ---- ordinary leases, restores and clones
 
 
-@story(upgrade=6.0)
-async def sessions_across_the_upgrade(stage):
-    """A session from before feature level 4 stays with the leader, beside a direct one."""
+@story(direct_from=6.0)
+async def ordinary_session_beside_a_direct_one(stage):
+    """A session with an ordinary lease stays with the leader."""
     world = stage.world
-    await stage.until(lambda: world.leader() and world.leader().node.feature_level)
     host = (await stage.nodes())[1].host
     async with holding(stage, [host], ttl=7.0):
-        for each in world.nodes.values():  # A random restart delay could exceed the TTL.
-            world.at(world.plan.upgrade + 3, world.hosts.start, each)
-        await stage.until(lambda: world.up and world.up[0].node.feature_level == features.SUPPORTED)
-        await trio.sleep(1)
+        await stage.until(lambda: world.now > world.plan.direct_from)
         other = next(each for each in await nodes(stage) if each.host is not host)
         async with holding(stage, [other.host], TTL):
             await trio.sleep(8)

@@ -24,15 +24,15 @@ from raftd.state_machine.kv.commands import (
 )
 from raftd.state_machine.kv.locks import key_of
 from tests.simulation.scenarios.remote import CALLER, COMPLETE
-from tests.simulation.simulator.stage import BELOW_LEVEL_4, PLANS, TIMEOUT
+from tests.simulation.simulator.stage import ORDINARY_LEASES, PLANS, TIMEOUT
 from tests.simulation.simulator.violation import Violation
 
 ROOT, USER = Caller(0), Caller(54_321)
 
 
-async def _upgraded(stage, level=features.RELEASE_0_2):
+async def _writable_nodes(stage):
     nodes = await stage.nodes()
-    await stage.until(lambda: all(n.node.feature_level >= level for n in nodes))
+    await stage.until(lambda: all(n.node.feature_level >= features.BASELINE for n in nodes))
     return nodes
 
 
@@ -42,7 +42,7 @@ def _propose(process, command, caller):
 
 async def others_reach_for_roots_lock(stage):
     """Each command is on its way before the lock's key exists."""
-    leader, follower, _ = await _upgraded(stage)
+    leader, follower, _ = await _writable_nodes(stage)
     key = key_of(b"lock", 999)
     for command, caller in (
         (Delete(key), USER),
@@ -62,7 +62,7 @@ async def others_reach_for_roots_lock(stage):
 
 async def a_folder_is_deleted(stage):
     """It has one key more than the released command deletes. First that is root's lock."""
-    leader, follower, _ = await _upgraded(stage, features.RELEASE_0_3)
+    leader, follower, _ = await _writable_nodes(stage)
     for first in range(0, MAX_CHANGES, MAX_OPERATIONS):
         puts = tuple(Put(b"f/%d" % (first + n), b"") for n in range(MAX_OPERATIONS))
         await _propose(leader, Txn((), puts), ROOT)
@@ -94,7 +94,7 @@ async def _get(process, key):
 
 async def id_of_an_ended_session(stage):
     """A remote client chooses it, before the session's node is back."""
-    leader, follower, _ = await _upgraded(stage)
+    leader, follower, _ = await _writable_nodes(stage)
     session = await stage.session(follower)
     stage.cut_off(follower)
     await stage.ended(session.id)
@@ -104,11 +104,11 @@ async def id_of_an_ended_session(stage):
 
 
 async def id_of_an_ended_earlier_session(stage):
-    """The same below feature level 4, where the leader renews sessions."""
+    """The same with an ordinary lease, which the leader renews."""
     await id_of_an_ended_session(stage)
 
 
-PLANS[id_of_an_ended_earlier_session] = BELOW_LEVEL_4
+PLANS[id_of_an_ended_earlier_session] = ORDINARY_LEASES
 
 
 class _HeldUp(Watches):
@@ -133,7 +133,7 @@ class _HeldUp(Watches):
 
 
 async def _watch_one_change(stage, fails):
-    leader, *_ = await _upgraded(stage)
+    leader, *_ = await _writable_nodes(stage)
     watches = _HeldUp(leader.node)
 
     async def watch():

@@ -67,7 +67,9 @@ async def test_only_a_lasting_shortage_trims_and_only_as_much_as_it_needs(tmp_pa
         assert 10 < await versions(host, b"config") < 30
         (event,) = trims(host)
         assert caplog.text.count("trimming the key history for lack of disk space") == 1
-        shown = records.MemberEvent("n1", event.kind, event.time_ms, event.term, text=event.text)
+        shown = records.MemberEvent(
+            event.kind, event.time_ms, event.term, text=event.text, node="n1"
+        )
         assert "lack of disk space (first up to revision" in records.message(shown)
 
 
