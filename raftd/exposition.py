@@ -1,29 +1,17 @@
 """Converts metrics from the socket's format (`Metric`) to the Prometheus text format (`as_text`).
 
-Only the metrics port and `raftctl metrics` load this module. Others import its types for mypy.
+Only the metrics port and `raftctl metrics` load this module.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import TypedDict
 
 import prometheus_client
 
+from raftd.reports import Metric
+
 CONTENT_TYPE = b"text/plain; version=0.0.4; charset=utf-8"
-
-
-class Sample(TypedDict):
-    name: str
-    labels: dict[str, str]
-    value: float
-
-
-class Metric(TypedDict):
-    name: str
-    kind: str
-    help: str
-    samples: list[Sample]
 
 
 class _Collector:

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import pynng
-
 from raftd.config.credentials import Credentials
 from raftd.wire import codec
 from raftd.wire.client_messages import FailedResponse, RefusedResponse
 from raftd.wire.codec import Envelope
 from tests.raftd.node.stranger_requests import LATER, questions
-from tests.raftd.transport.keys import nng_tls
+from tests.raftd.transport.requester import Requester
 from tests.support.certificates import needs_openssl, of
 from tests.support.daemons.cluster import STEADY, Cluster
 from tests.support.daemons.node import Node
@@ -20,15 +18,11 @@ from tests.system.members import change
 def assert_refused(node: Node, name: str, credentials: Credentials | None = None) -> None:
     """Check that `node` refuses every request of `name`, and does not adopt their term."""
     before = node.wait_until_up()
-    with pynng.Req0(recv_timeout=10_000, send_timeout=10_000) as socket:
-        if credentials is not None:
-            socket.tls_config = nng_tls(credentials, node.name)
-        socket.dial(node.settings["listen"], block=True)
+    with Requester(node.settings["listen"], credentials) as requester:
         for message in questions():
             cluster_id = bytes.fromhex(before["cluster_id"])
             envelope = Envelope(cluster_id, name, LATER, 1 << 32 | 5, node.name, message)
-            socket.send(codec.encode(envelope))
-            answer = codec.decode(socket.recv()).message
+            answer = codec.decode(requester.call(codec.encode(envelope))).message
             assert isinstance(answer, RefusedResponse | FailedResponse), (message, answer)
     after = node.wait_until_up()
     assert after["leader"] != name

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import pynng
-
 from raftd.config.credentials import Credentials
-from tests.raftd.transport.keys import nng_tls
+from tests.raftd.transport.requester import Requester
 from tests.support.certificates import make, needs_openssl, of
 from tests.support.daemons.cluster import Cluster
 from tests.support.daemons.node import Node
@@ -18,13 +16,11 @@ pytestmark = needs_openssl
 
 def gets_in(node: Node, credentials: Credentials) -> bool:
     """True if `node` accepts a connection with these credentials."""
-    with pynng.Req0() as socket:
-        socket.tls_config = nng_tls(credentials, node.name)
-        try:
-            socket.dial(node.settings["listen"], block=True)
-        except pynng.NNGException:
-            return False
-        return True
+    try:
+        Requester(node.settings["listen"], credentials).close()
+    except OSError:
+        return False
+    return True
 
 
 def test_all_nodes_reject_a_revoked_certificate_before_and_after_a_restart() -> None:

@@ -4,8 +4,6 @@ import ssl
 import subprocess
 from functools import cache
 
-import pynng
-
 from raftd.config import x509
 from raftd.transport.trust import OwnKey, Trust
 
@@ -45,17 +43,3 @@ def client_context(key=None):
     if key is not None:
         x509.load_key(context, pem(key), key.key)
     return context
-
-
-def nng_tls(credentials, server_name=None):
-    """The TLS in pynng's wheel, set up as in raftd 0.1. It is for a server if there is no name."""
-    config = pynng.TLSConfig(
-        pynng.TLSConfig.MODE_CLIENT if server_name else pynng.TLSConfig.MODE_SERVER,
-        server_name=server_name,
-        ca_string=credentials.authority,
-        own_cert_string=credentials.certificate,
-        own_key_string=credentials.key,
-        auth_mode=pynng.TLSConfig.AUTH_MODE_REQUIRED,
-    )
-    assert pynng.lib.nng_tls_config_version(config._tls_config, 0x303, 0x303) == 0
-    return config
