@@ -30,8 +30,6 @@ CONFIRM_TIMEOUT_S = 10.0
 """How long a set that is already running when the agent starts may wait for the lock."""
 HANDOVER_S = 0.05
 """How often a former holder checks whether its successor has started the set."""
-LEVEL_S = 5.0
-"""A new cluster accepts a short TTL only after applying its feature level, within this time."""
 REFUSED_KILL_S = 3600.0
 """A refused set that never had the lock is stopped immediately, but killed only after this time."""
 
@@ -52,8 +50,6 @@ class Election:
         """This host has stopped the set because it could not renew the lease, which may remain."""
         self._refusal: Failure | None = None
         """The error that `run` raises after the set has stopped."""
-        self._unreachable_at = -math.inf
-        """When the cluster last failed to respond to a request for the lock."""
         self._is_elected = True
         """False once the agent has finished, if it is not enabled and has no hold."""
 
@@ -190,10 +186,8 @@ class Election:
                 self._has_lost_lock = False
             self._tenure.join(self._agent.queue_status)
         except Invalid as error:
-            if self._host.now() >= self._unreachable_at + LEVEL_S:
-                raise Failure(f"{path_of(self._name)}: {error}", ExitCode.USAGE) from None
+            raise Failure(f"{path_of(self._name)}: {error}", ExitCode.USAGE) from None
         except CallFailed as error:
-            self._unreachable_at = self._host.now()
             self._host.report_status(f"cannot request the lock: {error}")
         self._tenure.become_ready()  # the lock may take long, and must not delay the boot
         return self._tenure.place is not None

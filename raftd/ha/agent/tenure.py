@@ -53,7 +53,6 @@ class Tenure:
         self._settings = settings
         self.wanted = settings.margins
         """The margins of the next new lease, which depend on the settings and the set's units."""
-        self.choice = self
         self._queue = queue
         self._host = host
         self._files = files

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from raftd.errors import Invalid, NoQuorum
-from raftd.ha.agent.queue import Queue
 from raftd.ha.base.margins import ADDRESS_TTL_S, Margins
 from raftd.ha.local.settings import CheckSettings, Settings
 from raftd.workloads import agents
@@ -150,18 +148,3 @@ def test_a_set_that_gains_a_service_is_reported_and_stops_early_enough(world):
     assert holder.state == "deactivating"
     world.run(5)
     assert (world.running() in (["node2"], ["node3"]), finding(world)) == (True, "")
-
-
-def test_an_agent_that_starts_with_its_cluster_waits_for_the_feature_level(make_world, monkeypatch):
-    world, join, errors = make_world("node1"), Queue.join, [Invalid("too short"), NoQuorum("new")]
-
-    def join_new_cluster(*arguments):
-        if errors:
-            raise errors.pop()
-        return join(*arguments)
-
-    monkeypatch.setattr(Queue, "join", join_new_cluster)
-    world["node1"].settings = Settings(Margins(6))
-    world["node1"].elect()
-    world.run(3)
-    assert world.running() == ["node1"]
