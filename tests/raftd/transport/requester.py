@@ -6,9 +6,8 @@ from contextlib import ExitStack
 from urllib.parse import urlsplit
 
 from raftd.config import x509
+from raftd.transport.link import REP_GREETING, REQ_GREETING
 
-GREETING = b"\0SP\0\0\x30\0\0"
-"""The greeting of nng's REQ protocol."""
 REQUEST_ID = b"\x80\0\0\1"
 
 
@@ -24,8 +23,9 @@ class Requester(ExitStack):
                 sock = stack.enter_context(_context(credentials, newest).wrap_socket(sock))
             self._socket = sock
             self._input = stack.enter_context(sock.makefile("rb"))
-            sock.sendall(GREETING)
-            self._read(len(GREETING))
+            sock.sendall(REQ_GREETING)
+            if self._read(len(REP_GREETING)) != REP_GREETING:
+                raise ConnectionRefusedError("the node has sent a refusal instead of its greeting")
             self.push(stack.pop_all())
 
     def call(self, request):
