@@ -9,9 +9,9 @@ from __future__ import annotations
 import grp
 import math
 import pwd
+import unicodedata  # noqa: F401 - base.text imports it late, when an upgrade may have removed it
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from importlib import import_module
 
 from raftd.client import calls
 from raftd.ha.base.failure import Failure
@@ -44,8 +44,6 @@ CHECK_S = 30.0
 TTL_S = 20.0
 """The TTL of the lease for this host's report."""
 _RELIST = "read or update the list of current copies"
-_NEEDED_LATER = ("ctypes", "subprocess", "unicodedata")
-"""Shared code imports these modules on demand, but an upgrade of Debian may remove them first."""
 
 
 class Replica:
@@ -68,8 +66,6 @@ class Replica:
         self._monitor = Monitor(self._clock)
 
     def run(self) -> None:
-        for name in _NEEDED_LATER:
-            import_module(name)
         while not self._host.must_exit:
             self.step()
             self._pause()

@@ -109,8 +109,3 @@ def poll_in_virtual_time(monkeypatch: pytest.MonkeyPatch) -> None:
     clock = Clock()
     for module in (survey, eviction, units_hold, members_units):
         monkeypatch.setattr(module, "time", clock)
-
-
-def cluster_with_transactions(fake_node, monkeypatch):
-    poll_in_virtual_time(monkeypatch)
-    return Cluster(fake_node)

@@ -5,7 +5,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftd.client.calls import Call
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.worker import Worker
@@ -130,7 +129,6 @@ def host(tmp_path, monkeypatch):
     monkeypatch.setattr(files, "TOP", str(tmp_path))
     monkeypatch.setattr(nfs, "TOP", str(tmp_path))
     monkeypatch.setattr(Session, "do", fake.do)
-    monkeypatch.setattr(Session, "call", lambda _, *call: fake.do(Call(*call, dict)), raising=False)
     monkeypatch.setattr(subprocess, "Popen", fake.start)
     monkeypatch.setattr(release, "kill_users", lambda *_: fake.commands.append("kill"))
     monkeypatch.setattr(directory, "fill", lambda *_: fake.commands.append("mke2fs"))
