@@ -11,6 +11,7 @@ from collections.abc import Sequence
 import click
 
 from raftctl.output.command_session import CommandSession
+from raftctl.parsing import suggestions
 from raftctl.parsing.options import Group
 from raftd import __version__
 from raftd.ha.base.exit_codes import ExitCode
@@ -157,8 +158,6 @@ def _report(error: Exception) -> int:
 def _usage(error: click.UsageError) -> int:
     message = error.format_message()
     if isinstance(error, click.NoSuchOption):
-        from raftctl.parsing import suggestions  # noqa: PLC0415 - rarely needed
-
         path = "" if error.ctx is None else error.ctx.command_path
         message = suggestions.no_option(path, error.option_name, error.possibilities or ())
     code = _fail(message, ExitCode(error.exit_code))

@@ -1,4 +1,7 @@
-"""Shell completion for members, keys and other names. It uses a short timeout and hides errors."""
+"""Shell completion for members, keys and other names. It uses a short timeout and hides errors.
+
+The modules that need msgspec are imported late, because they would add 15 ms to each `raftctl kv`.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,6 @@ from click.shell_completion import CompletionItem
 from raftctl.output.command_session import CommandSession
 from raftd.client import calls
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster import lease_calls, node_calls
 from raftd.ha.systemd import services
 from raftd.workloads.keys import DISK_USERS, DISKS, JOBS, MUTES, SERVICES
 
@@ -89,7 +91,7 @@ def complete_record_items(
     """Complete the items in the record of the unit on the command line."""
 
     def items(session: CommandSession, _start: str) -> list[str]:
-        from raftd.ha.cluster import records, survey  # noqa: PLC0415 - only when a shell asks
+        from raftd.ha.cluster import records, survey  # noqa: PLC0415
 
         word = ctx.params.get("unit") or next(iter(ctx.args), "")
         return records.read(session, survey.unit_named(session, word), stale=True).needs.items
@@ -122,6 +124,8 @@ def complete_subjects(
     """Complete the subjects of the current findings that have the code on the command line."""
 
     def subjects(session: CommandSession, _start: str) -> list[str]:
+        from raftd.ha.cluster import node_calls  # noqa: PLC0415
+
         findings = session.do(node_calls.status()).findings
         return [finding.subject for finding in findings if finding.code == ctx.params["code"]]
 
@@ -163,10 +167,14 @@ def _can_offer(word: str, start: str) -> bool:
 
 
 def _members(session: CommandSession, _start: str) -> list[str]:
+    from raftd.ha.cluster import node_calls  # noqa: PLC0415
+
     return [member.name for member in session.do(node_calls.status()).members]
 
 
 def _clients(session: CommandSession, _start: str) -> list[str]:
+    from raftd.ha.cluster import node_calls  # noqa: PLC0415
+
     return [client.name for client in session.do(node_calls.clients(stale=True))]
 
 
@@ -177,6 +185,8 @@ def _keys(session: CommandSession, start: str) -> list[str]:
 
 
 def _locks(session: CommandSession, _start: str) -> list[str]:
+    from raftd.ha.cluster import lease_calls  # noqa: PLC0415
+
     claims = session.do(lease_calls.claims(stale=True))
     names = (claim.lock.decode(errors="replace") for claim in claims)
     # Hide raftd's internal locks; `raftctl units` shows them.
@@ -201,7 +211,7 @@ def _recorded_units(session: CommandSession, start: str) -> list[str]:
 
 
 def _units(session: CommandSession, _start: str) -> list[str]:
-    from raftd.ha.cluster.survey import units  # noqa: PLC0415 - rarely needed
+    from raftd.ha.cluster.survey import units  # noqa: PLC0415
 
     return [name.removesuffix(".service") for name in units(session, stale=True)]
 

@@ -15,6 +15,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from raftctl.output.command_session import CommandSession
+from raftctl.parsing import shells, suggestions
 from raftd import quantities
 from raftd.client import discovery
 from raftd.ha.base.exit_codes import ExitCode
@@ -183,8 +184,6 @@ class Group(_WithGlobalOptions, click.Group):
 
     def main(self, *args: Any, **kwargs: Any) -> Any:
         if "_RAFTCTL_COMPLETE" in os.environ:
-            from raftctl.parsing import shells  # noqa: PLC0415 - only when a shell asks
-
             shells.register()
         return super().main(*args, **kwargs)
 
@@ -233,8 +232,6 @@ class Group(_WithGlobalOptions, click.Group):
         name = args[0]
         is_missing = not name.startswith("-") and self.get_command(ctx, name) is None
         if is_missing and not ctx.resilient_parsing:  # not while the shell completes a word
-            from raftctl.parsing import suggestions  # noqa: PLC0415 - rarely needed
-
             ctx.fail(suggestions.no_command(ctx.command_path, args, self.list_commands(ctx)))
         return super().resolve_command(ctx, args)
 

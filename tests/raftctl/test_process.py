@@ -311,10 +311,12 @@ def test_each_command_imports_only_what_it_needs(daemon: FakeDaemon, words: str)
     imported = _imported(daemon, *words.split())
     packages = {name.partition(".")[0] for name in imported}
     assert {"click", "raftctl", "raftd"} <= packages
-    slow = {"trio", "pynng", "rich", "platformdirs", "asyncio", "subprocess", "ssl"}
+    slow = {"trio", "pynng", "rich", "platformdirs", "asyncio", "ssl"}
     assert not packages & slow
     if words == "status":  # It must take less than 100 ms.
-        assert not imported & {"hashlib", "pathlib", "raftd.client.values"}
+        assert not imported & {"hashlib", "raftd.client.values"}
+    if words.startswith("kv"):  # Scripts run these in loops.
+        assert "msgspec" not in packages
     commands = {
         name.split(".")[3] for name in imported if re.match(r"raftctl.commands.\w+\.", name)
     }

@@ -109,7 +109,7 @@ def show(session: CommandSession, index: int, full: bool) -> None:
     payload = found.payload
     printer = session.printer
     if session.json:
-        printer.json(msgspec.to_builtins(entry) | {"payload_base64": wire(payload)})
+        printer.json(msgspec.structs.asdict(entry) | {"payload_base64": wire(payload)})
         return
     printer.lines(log_view.entry_at_length(entry, payload, printer.columns, printer.paint))
     shown = payload if full else payload[:_SHOWN_BYTES]
@@ -149,7 +149,7 @@ class _JsonLines:
 
     def show(self, entries: Sequence[LogEntry]) -> None:
         for entry in entries:
-            self._printer.json(msgspec.to_builtins(entry))
+            self._printer.json(msgspec.structs.asdict(entry))
 
 
 class _Lines:

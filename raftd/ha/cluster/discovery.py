@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from pathlib import Path
 
 from raftd.client import discovery
 from raftd.client.discovery import SeveralDaemons
@@ -47,9 +48,7 @@ def choose(node: str | None, socket: str | None, roots: Sequence[str] = ()) -> s
 
 def is_fresh() -> bool:
     """Return whether the host has only the package's trial configuration, and has never used it."""
-    # Every command loads this module, and these two would add 8 ms to each.
-    import hashlib  # noqa: PLC0415
-    from pathlib import Path  # noqa: PLC0415
+    import hashlib  # noqa: PLC0415 - it loads OpenSSL, which would add 4 ms to every command
 
     try:
         (file,) = Path(CONFIGURATIONS).glob("*.toml")
@@ -65,7 +64,7 @@ def is_fresh() -> bool:
 def has_only_key(directory: str) -> bool:
     """Return whether a data directory has only what `raftd join` writes before the node's first
     start, even if the token is refused. Raises OSError."""
-    names = set(os.listdir(directory))  # noqa: PTH208 - see is_fresh
+    names = {file.name for file in Path(directory).iterdir()}
     return names - {"lock"} == {"keys"}
 
 
