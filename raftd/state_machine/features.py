@@ -35,8 +35,8 @@ RELEASE_0_4 = 4
 BASELINE = RELEASE_0_4
 """The lowest level at which this raftd writes."""
 SUPPORTED = RELEASE_0_4
-FIRST_VERSIONS = {CHECKS: "0.1.0", RELEASE_0_2: "0.2.0", RELEASE_0_3: "0.3.0", RELEASE_0_4: "0.4.0"}
-"""The first version of raftd that supports each level."""
+FIRST_VERSIONS: dict[int, str] = {}
+"""The first version of raftd that supports each level above the baseline."""
 
 
 def refusal(needed: int, reached: int) -> str | None:

@@ -58,10 +58,9 @@ def silence_in(responses: Sequence[SessionsResponse], position: int, late_ms: fl
     heard = watched = math.inf
     remembered = 0
     for each in responses:
-        if (age_ms := (each.heard_ms or each.ages_ms)[position]) is None:
+        if (age_ms := each.heard_ms[position]) is None:
             watched = min(watched, each.uptime_ms)
         else:
             heard = min(heard, age_ms)
-        if each.silences_ms:
-            remembered = max(remembered, each.silences_ms[position])
+        remembered = max(remembered, each.silences_ms[position])
     return 0 if heard < late_ms else int(min(heard, max(watched, remembered)))

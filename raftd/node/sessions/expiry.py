@@ -171,8 +171,7 @@ class Expiry:
         for at, lease in enumerate(leases):
             silence_ms = silence_in(responses, at, late(lease) * 1000)
             # A silence of 0 is sent too if a voter remembers an earlier one, which it then forgets.
-            reported = [response.silences_ms for response in responses if response.silences_ms]
-            if silence_ms or any(silences_ms[at] for silences_ms in reported):
+            if silence_ms or any(response.silences_ms[at] for response in responses):
                 silences.append((lease.id, silence_ms))
             enough = max(limit(lease), lease.ttl_ms / 1000 + GRACE)
             left.append(0 if _is_overdue(ballot, at, lease) else enough - silence_ms / 1000)
@@ -188,7 +187,7 @@ class Expiry:
             age_ms = ballot.age_ms(at)
             # A restarted voter reports a low age, but a final age from before remains valid.
             for response in ballot.responses:
-                final_age_ms = response.final_ages_ms[at] if response.final_ages_ms else None
+                final_age_ms = response.final_ages_ms[at]
                 if final_age_ms is not None:
                     age_ms = max(age_ms, final_age_ms)
             ages_ms[lease.id] = age_ms

@@ -7,8 +7,6 @@ voter still receives the log, so any node whose request it rejects can ask in it
 1. The node asks the voter for its incarnation, which changes at every start.
 2. The node gets a read index. That read begins after the voter's start, as the voter's own would.
 3. The node sends both values to the voter, which ignores an index for another incarnation.
-
-Releases before 0.7.0 report no incarnation in step 1, so the other steps are skipped.
 """
 
 from __future__ import annotations

@@ -14,6 +14,9 @@ def test_a_restart_does_not_end_a_silence():
     assert silence_in([STEADY, restarted], 0, 800) == 9000
 
 
-def test_any_age_from_release_0_4_counts_as_a_real_renewal():
-    assert silence_in([STEADY, response(ages_ms=(-10_000,))], 0, 800) == 0
-    assert silence_in([STEADY, response(ages_ms=(1000,))], 0, 800) == 1000
+def test_a_renewal_at_one_voter_limits_the_silence():
+    def renewed(age_ms):
+        return response(ages_ms=(age_ms,), heard_ms=(age_ms,), silences_ms=(0,))
+
+    assert silence_in([STEADY, renewed(-10_000)], 0, 800) == 0
+    assert silence_in([STEADY, renewed(1000)], 0, 800) == 1000

@@ -229,7 +229,7 @@ async def waiter_without_a_key(stage: Stage) -> None:
         raise Violation("one holder", f"the sessions {told} were told that they have the lock")
 
 
-# ---- leases of 2 s below feature level 4, with short election timeouts
+# ---- ordinary leases of 2 s, with short election timeouts
 
 
 def lan_story(function: Story) -> Story:
