@@ -11,7 +11,6 @@ import trio
 from raftd.client import AsyncClient, NoDaemon
 from raftd.client.connection import Connection
 from raftd.client.pool import Pool
-from raftd.state_machine.features import SUPPORTED
 from tests.raftd.ha.agent import elections_nodes
 
 OUTAGES = ("stopped", "killed", "partitioned", "no-quorum")
@@ -26,7 +25,7 @@ class World:
     def __init__(self, directory):
         self.readers = trio.lowlevel.ParkingLot()
         self.nodes = elections_nodes.Nodes(
-            directory, 1.5, SUPPORTED, trio.current_time, self.readers.unpark_all
+            directory, 1.5, trio.current_time, self.readers.unpark_all
         )
         self.nodes.outbox = SimpleNamespace(append=lambda job: job())
         self.attempts = 0
