@@ -1,8 +1,7 @@
 """The certificates for TLS between nodes: `load` reads and checks the PEM files (RFC 7468).
 
 Each member has a certificate from the cluster's own CA. It contains the name of the member,
-not its address: as common name, and in the subjectAltName, which nodes of raftd 0.1 check when they
-connect. One certificate works for both ends.
+not its address: as common name, and in the subjectAltName. One certificate works for both ends.
 """
 
 from __future__ import annotations

@@ -95,8 +95,7 @@ def _age(revoked: str) -> tuple[float, int]:
 
 
 def _only(revoked: str) -> x509.RevocationList | None:
-    """Return the list in the text, or None if the text contains anything else. Release 0.3.0 can
-    only compare such texts."""
+    """Return the list in the text, or None if the text contains anything else."""
     try:
         (block,) = pem.blocks(revoked, pem.REVOCATION_LIST)
         only = x509.revocation_list(block.der)

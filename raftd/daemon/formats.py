@@ -8,6 +8,7 @@ from pathlib import Path
 import msgspec
 
 from raftd.daemon.reserve import Reserve
+from raftd.offline.migration import migrate
 from raftd.state_machine import database
 from raftd.state_machine.features import NotSupported
 from raftd.state_machine.formats import FIRST_RELEASE
@@ -34,8 +35,6 @@ def prepare(path: Path, name: str, reserve: Reserve) -> None:
         if snapshot is not None and snapshot > document.format:  # the state is about to get it
             directory.store(msgspec.structs.replace(document, format=snapshot))
     if state == FIRST_RELEASE or not document.migrated:
-        from raftd.offline.migration import migrate  # noqa: PLC0415 - once for each directory
-
         migrate(path)
 
 

@@ -10,6 +10,7 @@ from raftd.client.errors import CallError
 from raftd.config import say
 from raftd.errors import CallFailed
 from raftd.exit_status import ExitStatus
+from raftd.ha.cluster import members_calls
 from raftd.node.keys import tokens
 from raftd.setup import example_node, hosts, old_data, single_node
 from raftd.setup.local_node import LocalNode
@@ -64,14 +65,14 @@ def _new_tokens(node: LocalNode, names: list[str]) -> dict[str, str]:
     found: dict[str, str] = {}
     for name in names:
         try:
-            answer = node.call("NewToken", name=name)
+            answer = node.do(members_calls.new_token(name))
         except CallFailed as error:
             if isinstance(error, CallError) and error.name.endswith(".NoSuchMember"):
                 click.echo(f"{name} was removed or never added; see `raftctl members add --help`")
                 continue
             say.fail(f"{node.name} cannot create a token for {name}: {error}", ExitStatus.TRY_AGAIN)
-        if answer["joined"]:
+        if answer.joined:
             click.echo(f"{name} has joined")
         else:
-            found[name] = answer["token"]
+            found[name] = answer.token
     return found

@@ -13,25 +13,29 @@ import tomllib
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import click
 import trio
 
 from raftd.client.blocking import BlockingConnection
-from raftd.client.protocol import NODE
+from raftd.client.calls import Call
 from raftd.config import join, places, say
 from raftd.config.config import Config, ConfigError, from_settings
 from raftd.exit_status import ExitStatus
 from raftd.ha.base import programs
+from raftd.ha.cluster import node_calls
 from raftd.ha.systemd import properties
 from raftd.node.keys.keyring import Keyring, KeyStore
+from raftd.reports import ClusterStatus
 from raftd.setup import hosts, new_file
 from raftd.storage.directory import Directory, NodeDocument, node_in
 from raftd.storage.files import REAL_FILES
 from raftd.transport.errors import CannotListen
 from raftd.transport.listening import check_listen
 from raftd.wire import address
+
+T = TypeVar("T")
 
 _HEADER = """\
 # All settings: raftd.toml(5). The key of this node is in its data directory. Change the members
@@ -133,10 +137,14 @@ class LocalNode:
         if self.unit.exists():
             self.unit.run("stop")
 
-    def call(self, method: str, **parameters: object) -> dict[str, Any]:
-        """Call a method on the node's socket. Raises CallFailed."""
+    def do(self, call: Call[T]) -> T:
+        """Make a call on the node's socket, and return its result. Raises CallFailed."""
         with closing(BlockingConnection(self.config.socket, timeout=10)) as client:
-            return client.call(f"{NODE}.{method}", parameters)
+            return call.answer(client.call(call.method, call.parameters))
+
+    def status(self) -> ClusterStatus:
+        """Return the status that the running node reports. Raises CallFailed."""
+        return self.do(node_calls.status())
 
 
 class NodeUnit:

@@ -190,9 +190,9 @@ def _role(node: LocalNode, wanted: set[str], timeout: float) -> str | None:
     end = time.monotonic() + timeout
     while time.monotonic() < end:
         with suppress(CallFailed):
-            status = node.call("GetStatus")["status"]
-            if status.get("leader") and status["role"] in wanted and not status["joint"]:
-                return str(status["role"])
+            status = node.status()
+            if status.leader and status.role in wanted and not status.joint:
+                return status.role
         time.sleep(0.1)
     return None
 

@@ -6,7 +6,7 @@ reinstalled host that has created a second cluster.
 
 from __future__ import annotations
 
-from typing import Any, NoReturn
+from typing import NoReturn
 
 import trio
 
@@ -14,6 +14,7 @@ from raftd.config import say
 from raftd.errors import CallFailed
 from raftd.exit_status import ExitStatus
 from raftd.node.peers.admission import TWO_CLUSTERS
+from raftd.reports import ClusterStatus
 from raftd.setup import new_file
 from raftd.setup.local_node import LocalNode
 from raftd.transport import occupants
@@ -54,28 +55,28 @@ def refuse_second_cluster(node: LocalNode, members: dict[str, str]) -> None:
         )
 
 
-def _active_status(node: LocalNode) -> dict[str, Any] | None:
+def _active_status(node: LocalNode) -> ClusterStatus | None:
     """Return the node's status if it is running, and other members may depend on it."""
     try:
-        status: dict[str, Any] = node.call("GetStatus")["status"]
+        status = node.status()
     except CallFailed:
         return None
-    if status.get("removed"):
+    if status.removed:
         return None
     has_peers = any(name != node.name for name in _responding(status))
     return status if has_peers else None
 
 
-def _responding(status: dict[str, Any]) -> list[str]:
-    return [member["name"] for member in status["members"] if member["reachable"]]
+def _responding(status: ClusterStatus) -> list[str]:
+    return [member.name for member in status.members if member.reachable]
 
 
-def _describe_membership(status: dict[str, Any]) -> str:
-    name = status["node"]
-    state = "has a majority" if status["writable"] else "cannot write at the moment"
+def _describe_membership(status: ClusterStatus) -> str:
+    name = status.node
+    state = "has a majority" if status.writable else "cannot write at the moment"
     responding = ", ".join(_responding(status))
     text = f"{name} is a running member of a cluster that {state} ({responding} respond)."
-    if name in status["must_not_stop"] and not status["failures_tolerated"]:
+    if name in status.must_not_stop and not status.failures_tolerated:
         text += f" That cluster would lose its quorum without {name}."
     return text
 

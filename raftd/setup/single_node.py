@@ -16,15 +16,17 @@ from __future__ import annotations
 import shlex
 import time
 from collections.abc import Callable, Mapping
-from typing import Any
 
 import click
 
 import raftd
+from raftd.client.calls import Call
 from raftd.client.errors import CallError, NoDaemon
 from raftd.config import say
 from raftd.errors import CallFailed
 from raftd.exit_status import ExitStatus
+from raftd.ha.cluster import members_calls
+from raftd.ha.cluster.members_calls import ChangeOutcome, ChangeRequest
 from raftd.setup import hosts, old_data
 from raftd.setup.local_node import LocalNode
 from raftd.storage.directory import NodeDocument
@@ -55,9 +57,10 @@ def grow(node: LocalNode, members: dict[str, str], *, force: bool) -> None:
         current = _addresses(node)
         _require_subset(node, current, members)
         if not _has_key(node):
-            _wait(lambda: _status(node).get("reason"))
-            _change(node, "ChangeMembers", node.name, members, action="set_address")
-            node.call("RenewKeys", first=True)
+            _wait(lambda: node.status().reason)
+            request = ChangeRequest("set_address", node.name, address=members[node.name])
+            _change(node, members_calls.change(request))
+            node.do(members_calls.renew_keys(first=True))
             _wait(lambda: None if _has_key(node) else "it has not generated its key")
         _configure(node)
         if not _is_listening(node):
@@ -67,9 +70,9 @@ def grow(node: LocalNode, members: dict[str, str], *, force: bool) -> None:
         _, keyring = node.read()
         # Once a host has joined, the setup is over, and a missing member was removed on purpose.
         if keyring.roster is not None and keyring.roster.members.joined == (node.name,):
-            for name in members:
+            for name, url in members.items():
                 if name not in current:
-                    _change(node, "InviteMember", name, members)
+                    _change(node, members_calls.invite(ChangeRequest("add", name, address=url)))
     except CallFailed as error:
         reason = error.parameters.get("reason", error) if isinstance(error, CallError) else error
         say.fail(
@@ -113,11 +116,11 @@ def _start(node: LocalNode) -> None:
     """Make sure that the node is running. Before it changes, it must run the installed release."""
     has_key = _has_key(node)
     try:
-        members = _status(node)["members"]
+        members = node.status().members
     except NoDaemon:
         pass
     else:
-        if has_key or members[0].get("version") == raftd.__version__:
+        if has_key or members[0].version == raftd.__version__:
             return
     if has_key:
         _configure(node)
@@ -141,13 +144,8 @@ def _restart(node: LocalNode) -> None:
     node.unit.run("restart")
 
 
-def _status(node: LocalNode) -> dict[str, Any]:
-    status: dict[str, Any] = node.call("GetStatus")["status"]
-    return status
-
-
 def _addresses(node: LocalNode) -> dict[str, str]:
-    return {each["name"]: each["address"] for each in _status(node)["members"]}
+    return {member.name: member.address for member in node.status().members}
 
 
 def _has_key(node: LocalNode) -> bool:
@@ -160,8 +158,9 @@ def _is_listening(node: LocalNode) -> bool:
     """Return whether the running node accepts other nodes. Only then does it assess an addition."""
     if not _has_key(node):
         return False
+    trial = ChangeRequest("add", node.name, address=node.config.advertise, dry_run=True)
     try:
-        node.call("InviteMember", name=node.name, address=node.config.advertise, dry_run=True)
+        node.do(members_calls.invite(trial))
     except CallError as error:
         if not error.name.endswith(".Refused"):
             raise
@@ -169,11 +168,11 @@ def _is_listening(node: LocalNode) -> bool:
     return True
 
 
-def _change(node: LocalNode, method: str, name: str, members: dict[str, str], **more: str) -> None:
-    """Make a membership change for `name`, unless it has been made. Raises CallFailed."""
-    report = node.call(method, name=name, address=members[name], **more)["report"]
-    if report.get("index") is None and not report["already"]:
-        raise CallFailed(report["refused"])
+def _change(node: LocalNode, call: Call[ChangeOutcome]) -> None:
+    """Make a membership change, unless it has been made. Raises CallFailed."""
+    report = node.do(call).report
+    if report.index is None and not report.already:
+        raise CallFailed(report.refused)
 
 
 def _wait(obstacle: Callable[[], str | None]) -> None:

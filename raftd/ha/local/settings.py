@@ -39,7 +39,7 @@ def _command(value: object) -> str:
     """Check for a shell command."""
     command = _stripped(value)
     if not command:
-        raise InvalidSetting(_INVALID, "use a shell command in quotes")
+        raise InvalidSetting(_INVALID, "use a shell command in quotes, or omit the setting")
     return command
 
 
@@ -168,7 +168,9 @@ CHECK_NAMES = tuple(CHECK)
 
 
 class CheckSettings(NamedTuple):
-    """The [check] section. `kind` is command, tcp or http. `standby` is None if it is not set."""
+    """The [check] section. `kind` is command, tcp or http. `standby` is None if it is not set.
+
+    An agent saves these fields as a JSON list, and compares them after a reload or an upgrade."""
 
     kind: str
     target: str

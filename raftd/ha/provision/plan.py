@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.local import settings
-from raftd.ha.local.admission import enabled_units, unsaved_sets, validate_set, wrapper_of
+from raftd.ha.local.admission import enabled_units, validate_set, wrapper_of
 from raftd.ha.local.files import Files
 from raftd.ha.local.settings import Settings
 from raftd.ha.provision import dependencies, directives
@@ -306,7 +306,7 @@ def _old_table(name: str, own: OwnFiles) -> Mapping[str, Any]:
 
 def _members(name: str, graph: Graph, files: Files, future_settings: Settings) -> list[SetUnit]:
     """Return the future members of the set. Raises Failure if the agent would refuse them."""
-    other_sets = {**files.other_sets(), **unsaved_sets(graph, files)}
+    other_sets = files.other_sets()
     taken = []
     for root, members in other_sets.items():
         taken += [Membership(root, member.name) for member in members if member.starts]
