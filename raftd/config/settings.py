@@ -21,8 +21,6 @@ from raftd.setting_table import InvalidSetting, Table, duration, show, text
 from raftd.wire import address
 from raftd.wire.address import MAX_SOCKET_PATH_BYTES
 
-__all__ = ["InvalidSetting"]
-
 _NAME = re.compile(r"[A-Za-z0-9._-]{1,63}")
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from operator import attrgetter
 from pathlib import Path
-from typing import Any
 
 from raftd.config.config import TABLES, Config
 
@@ -36,10 +35,6 @@ def of_config(config: Config = _DEFAULTS) -> Values:
                 value = attrgetter(name)(config)
                 values[name] = list(value) if isinstance(value, tuple) else value
     return values
-
-
-def of_node(settings: Any) -> Values:
-    return dict(settings.shared)
 
 
 def lacking(values: Mapping[str, Value], config: Config = _DEFAULTS) -> Values:

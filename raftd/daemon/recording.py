@@ -13,9 +13,9 @@ from contextlib import contextmanager, suppress
 
 from raftd.boot_id import compact_boot_id
 from raftd.daemon.fatal import cause_of
-from raftd.node.events.event import MAX_EVENTS, RecordedEvent
-from raftd.node.events.file import EventFile, Numbered
+from raftd.node.events.file import MAX_EVENTS, EventFile, Numbered
 from raftd.node.node import Node
+from raftd.reports import RecordedEvent
 from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Scheduler
 

@@ -47,8 +47,6 @@ class NodeSettings(msgspec.Struct, frozen=True):
     """Whether other nodes can connect to this one."""
     shared: Values = msgspec.field(default_factory=of_config)
     """The settings that all members need to agree on, with the names and units of the file."""
-    early_entry_bytes: int = 1 << 20
-    """Limits `entry_bytes` before feature level 2."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,8 +8,6 @@ from collections.abc import Mapping, Sequence
 from shlex import quote
 from typing import Any, NamedTuple
 
-import msgspec
-
 from raftctl.commands.ha import units_report
 from raftctl.output.command_session import CommandSession
 from raftd.ha.base import text
@@ -150,7 +148,7 @@ def _report(
     found |= {**outcome, "local_data": held or checked.data}
 
     warnings = list(outcome["warnings"])
-    warnings += units_report.about_hosts(plan, queue, msgspec.to_builtins(status))
+    warnings += units_report.about_hosts(plan, queue, status)
     warnings += units_report.about_settings(plan, found)
     warnings += units_report.about_preflight(checked.preflight_failure)
     failover_limits = recording.warnings(found["local_data"], queue[0].node if held else node)
@@ -160,7 +158,7 @@ def _report(
         lease_warnings = units_report.about_lease(session, plan, queue[0], found["ttl_ms"])
     warnings += lease_warnings
 
-    step = "" if has_failed else units_report.next_step(plan, found, msgspec.to_builtins(status))
+    step = "" if has_failed else units_report.next_step(plan, found, status)
     is_pending = bool(lease_warnings)
     facts = list(
         units_report.facts(plan, found, is_pending=is_pending, is_automatic=not failover_limits)

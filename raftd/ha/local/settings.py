@@ -163,8 +163,6 @@ CHECK: Table = {
 """The settings below the line [check]."""
 ALL: Table = {**TOP, **CHECK}
 OPTIONS = {name: setting.option for name, setting in ALL.items() if setting.option}
-NAMES = tuple(TOP)
-CHECK_NAMES = tuple(CHECK)
 
 
 class CheckSettings(NamedTuple):

@@ -93,6 +93,21 @@ def test_check_config_prints_all_settings(tmp_path: Path) -> None:
     assert result.stderr.startswith(f"warning: {file}: members: 2 nodes tolerate")
 
 
+def test_check_config_prints_only_enabled_ports_and_keeps_its_order(tmp_path: Path) -> None:
+    file = tmp_path / "node1.toml"
+    ports = '[etcd]\nversion = "3.6.0"\n[metrics]\nlisten = ["127.0.0.1:1", "127.0.0.1:2"]\n'
+    file.write_text(f"own_keys = true\n{ONE}[tls]\n[limits]\nlog_tail_bytes = 0\n{ports}")
+    result = CliRunner().invoke(cli, ["check-config", str(file)])
+    rows = dict(line.split(maxsplit=1) for line in result.stdout.splitlines())
+    assert " ".join(key for key in rows if not key.startswith("limits.")) == (
+        "file name member listen own_keys data_dir socket socket_group election_timeout_ms"
+        " heartbeat_interval_ms check_interval_ms priority log metrics.listen"
+    )
+    assert rows["own_keys"] == "true"
+    assert rows["limits.log_tail_bytes"] == "0"
+    assert rows["metrics.listen"] == "http://127.0.0.1:1, http://127.0.0.1:2"
+
+
 @pytest.mark.parametrize("command", [["check-config"], ["run", "--config"]])
 def test_an_invalid_configuration_gives_status_78(
     tmp_path: Path, server: FakeServer, command: list[str]
