@@ -65,7 +65,7 @@ def test_a_new_standby_waits_for_the_holder_after_a_restore(tmp_path):
         reports=dict,
         candidates=list,
     )
-    hold = RemoteHold(empty_queue, None, files_of(tmp_path, "node3"))
+    hold = RemoteHold(empty_queue, SimpleNamespace(etc=None), files_of(tmp_path, "node3"))
     hold.poll(SimpleNamespace(lease=1), is_requested=False)
     assert hold.awaited == "node2"
     assert not hold.permits_start
