@@ -3,7 +3,7 @@
 It offers itself while the holder is unhealthy. It forgets its failures when an administrator runs
 `raftctl units reset-failed`, which overwrites the host's entry in the queue. It also forgets a
 failed check whose cause seems to have been shared. All of this changes only the host's own status,
-so agents of all releases still agree on which host should run the set.
+so all agents still agree on which host should run the set.
 """
 
 from __future__ import annotations

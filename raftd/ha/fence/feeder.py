@@ -3,7 +3,7 @@
 `WatchdogFeeder.turn` must be called frequently.
 
 Another host can get a set's lock at `until`. If the set has not stopped, this host must be reset
-before `until`, but not more than GRACE_S before it: agents of all releases count on that time.
+before `until`, but not more than GRACE_S before it: the agents count on that time.
 
 A device resets the host between one and two timeouts after its last feed. Most need one timeout.
 Intel's iTCO needs one or two, depending on the firmware, and its driver cannot tell which.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import random
 
 import pytest
@@ -71,7 +72,10 @@ def test_a_standby_that_cannot_read_the_cluster_id_does_not_start(world):
     def fail():
         raise NoQuorum("the node does not respond")
 
-    world["node2"].agent.queue.identity = fail
+    # The other users of the queue keep working, because they would prevent the start too.
+    remote_hold = world["node2"].agent.blockers.hold
+    remote_hold._queue = copy.copy(remote_hold._queue)
+    remote_hold._queue.identity = fail
     world["node3"].stop_elect()
     restore_without_the_holder(world)
     assert ([*world.states()], starts(world)) == (["node2"], 1)
