@@ -10,7 +10,6 @@ from typing import NamedTuple
 
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.local.files import Files
 from raftd.ha.systemd.unit import (
     ADDRESS,
     AGENT,
@@ -66,10 +65,6 @@ class Verdict(NamedTuple):
             return None
         text = f"the agent's next start will be refused: {self.refusal}"
         return AgentFact(Code.SET_REFUSED, text)
-
-
-def unsaved_sets(graph: Graph, files: Files) -> Sets:
-    return {}
 
 
 def validate_set(graph: Graph, name: str, others: Sets, *, fences: bool = False) -> Verdict:
