@@ -67,7 +67,10 @@ def test_only_the_last_host_deletes_the_records_of_a_service(store):
     store.set(SERVICES + APP, "{}")
     store.set(PREFERENCES + APP, "{}")
     before = store.values()
+    deletions = []
+    store.before_transaction(lambda: deletions.append("attempted"))
     remove(APP)
+    assert deletions == []
     assert store.values() == before
     store.revoke(2)
     remove(APP)
