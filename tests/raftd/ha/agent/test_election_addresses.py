@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftd.ha.base.margins import ADDRESS_TTL_S, Margins
-from raftd.ha.local.settings import CheckSettings, Settings
+from raftd.ha.local.settings import CheckSettings
 from raftd.workloads import agents
 from raftd.workloads.keys import report_of
 from tests.raftd.ha.agent.elections import make_world
