@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from raftd.client.calls import Call
 from raftd.setup.local_node import LocalNode, NodeUnit
 from tests.support.certificates import needs_openssl
 from tests.system.single_node import ALONE, finish
@@ -35,7 +36,7 @@ def interrupt_at(step, patch):
 
     def wrap(function):
         def wrapper(self, *words, **more):
-            if words[0] != "GetStatus" and not more.get("dry_run"):
+            if not isinstance(words[0], Call) or words[0].changes:
                 begun.append(words)
                 if len(begun) == step:
                     raise KeyboardInterrupt
@@ -43,7 +44,7 @@ def interrupt_at(step, patch):
 
         return wrapper
 
-    for owner, name in ((LocalNode, "call"), (NodeUnit, "run"), (Path, "replace")):
+    for owner, name in ((LocalNode, "do"), (NodeUnit, "run"), (Path, "replace")):
         patch.setattr(owner, name, wrap(getattr(owner, name)))
     return begun
 
