@@ -15,7 +15,8 @@ from click.shell_completion import (
     split_arg_string,
 )
 
-_SPECIAL = re.compile(r"[^\w%+,./\x80-\U0010ffff-]")
+_SPECIAL = re.compile(r"(?![\w%+,./-])[\x00-\x7f]")
+"""The ASCII characters that need quoting. A range of all others would take 5 ms to compile."""
 _SPECIAL_IN = {"'": re.compile("'"), '"': re.compile(r'["$`\\!]')}
 _HARMLESS = re.compile(r"[\w%+,./:=@-]*")
 _CLOSED = re.compile(r"""(?:[^'"\\]|\\.|'[^']*'|"(?:[^"\\]|\\.)*")*""", re.DOTALL)
