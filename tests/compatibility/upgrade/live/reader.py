@@ -2,6 +2,8 @@
 `sent`, with all that is nested in them, and prints their kinds. It fails at one that it does not
 understand."""
 
+# ruff: noqa: I001 - the current tree lacks some of these modules
+
 from pathlib import Path
 
 import msgspec

@@ -79,6 +79,7 @@ def test_an_upgraded_follower_writes_only_when_the_level_has_risen(remedy):
         else:
             upgrade(leader)
         cluster.wait_until_writable(follower, "accepted")
+        wait_until_equal(cluster.start())  # A node that stops too early never hashes its tables.
         for node in (missing, leader):
             upgrade(node)
             cluster.wait_for_leader()
