@@ -13,12 +13,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 
 from raftd.client import calls
-from raftd.client.calls import Call, Parameters, as_bytes
+from raftd.client.calls import Call, Parameters
 from raftd.client.nesting import check_depth
 from raftd.client.pool import Pool
 from raftd.client.protocol import KV, LEASES
-from raftd.client.refusals import LOCK_IN_USE
-from raftd.client.values import Delete, Operation, Txn
+from raftd.client.values import Delete, Operation, Text, Txn
 from raftd.errors import Refused
 
 _LOCK_KEY = re.compile(rb"(.+)/([1-9a-f][0-9a-f]{0,15})", re.DOTALL)
@@ -37,8 +36,8 @@ def checks(operations: Iterable[Operation]) -> list[Call[None]]:
     operations = list(operations)
     check_depth(operations)
     deletions = list(_deletions(operations))
-    prefixes = [as_bytes(deletion.key) for deletion in deletions if deletion.prefix]
-    keys = [as_bytes(deletion.key) for deletion in deletions if not deletion.prefix]
+    prefixes = [_as_bytes(deletion.key) for deletion in deletions if deletion.prefix]
+    keys = [_as_bytes(deletion.key) for deletion in deletions if not deletion.prefix]
     keys = [key for key in keys if _LOCK_KEY.fullmatch(key)]
     if prefixes or len(keys) > _MAX_READS:
         return [Call(f"{LEASES}.Locks", {}, partial(_check_locks, prefixes, keys))]
@@ -50,8 +49,13 @@ def refusal(lock: bytes) -> Refused:
     return Refused(
         f'refused: the deletion would break the lock "{name}", which is in use. Wait until the lock'
         " is released, delete only the other keys, or force the deletion",
-        code=LOCK_IN_USE,
+        code="lock-in-use",
     )
+
+
+def _as_bytes(key: Text) -> bytes:
+    # A program of 0.7.0 can load this module beside its own `calls`, which has no `as_bytes`.
+    return key.encode("utf-8", "surrogateescape") if isinstance(key, str) else key
 
 
 def _deletions(operations: Iterable[Operation]) -> Iterator[Delete]:
