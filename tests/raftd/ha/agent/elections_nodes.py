@@ -118,6 +118,7 @@ class Nodes:
     async def replace_cluster(self, *, keeps_id=False):
         """Like a restore, give the nodes a new cluster ID and no leases, after a pause. With
         `keeps_id`, they are set up again from unchanged files."""
+        last_index = max(self.cluster[name].node.applied_index for name in NODES)
         for name in NODES:
             for each in self.streams.pop(name):
                 each.hang_up()
@@ -129,7 +130,16 @@ class Nodes:
             shutil.rmtree(self.cluster[name].directory)
             await self.cluster.start(name)
             self._serve(name)
+        if not keeps_id:
+            await self._skip_to(last_index)
+        for name in NODES:
             self.streams[name] = set()
+
+    async def _skip_to(self, index):
+        """Use up the IDs of the former cluster's leases, because a restore never reuses them."""
+        leader = await self.cluster.leader(among=[name for name in NODES if name not in self._cut])
+        while leader.node.applied_index < index:
+            await self._apis[leader.name].store.put(b"filler", b"", 0, **ADMIN)
 
     def freeze_disks(self, *, are_frozen):
         for host in self.cluster.hosts.values():
