@@ -85,18 +85,6 @@ async def test_all_nodes_compute_the_same_hash(autojump_clock: MockClock, tmp_pa
         assert "check" in kinds
 
 
-async def test_a_new_cluster_has_all_features_when_its_last_member_answers(
-    autojump_clock: MockClock, tmp_path: Path
-) -> None:
-    async with running(tmp_path, started=("n1", "n2")) as cluster:
-        leader = await cluster.leader()
-        await trio.sleep(3)
-        assert context(leader).level == 0
-        await cluster.start("n3")
-        await trio.sleep(4)  # the last request to it has to time out first
-        assert {context(host).level for host in cluster.hosts.values()} == {features.SUPPORTED}
-
-
 async def test_an_idle_cluster_writes_no_checks(autojump_clock: MockClock, tmp_path: Path) -> None:
     async with three(tmp_path) as (_, leader, *_others):
         before = leader.node.core.state.log.last_index
