@@ -284,7 +284,7 @@ async def _serve(
         node.recorder.stopping()
         log.info("stopping %s", config.name, extra=journal.fields("node-stopped"))
         await api.leases.keep_before_stopping()
-        await node.hand_over(timeout=timeout)
+        await node.give_up_leadership(timeout=timeout)
         nursery.cancel_scope.cancel()
 
 

@@ -16,7 +16,7 @@ from raftd.etcd import status
 from raftd.etcd.attempts import LoginSource
 from raftd.etcd.call import Call
 from raftd.etcd.messages import Message, pb
-from raftd.etcd.status import Failure, Grpc, Status
+from raftd.etcd.status import Failure, Grpc, GrpcStatus
 
 _CATCH_UP_TIMEOUT = 1.0
 """Seconds to wait for the cluster when looking up whether a client that needs no login has a
@@ -64,7 +64,7 @@ async def _check(
     except Busy as error:
         port.attempts.log(f"rejected a login from {host}: {error}")
         # Clients treat this code as temporary, unlike that of status.TOO_MANY_REQUESTS.
-        raise Failure(Status(Grpc.UNAVAILABLE, f"raftd: {error}")) from None
+        raise Failure(GrpcStatus(Grpc.UNAVAILABLE, f"raftd: {error}")) from None
     if not is_right:
         # An unknown name may be a password that was typed into the wrong field.
         who = f'"{name}"' if hashed else "an unknown or passwordless user"

@@ -24,7 +24,7 @@ from raftd.etcd.messages import Message
 from raftd.etcd.method import Kind, Method
 from raftd.etcd.page_queue import Ticket
 from raftd.etcd.port_interface import PortInterface
-from raftd.etcd.status import Failure, Grpc, Status, invalid, status_of
+from raftd.etcd.status import Failure, Grpc, GrpcStatus, invalid, status_of
 from raftd.http.exchange import NO_MEMORY, Exchange
 from raftd.http.output import Pieces
 from raftd.scheduler.future import Future
@@ -37,7 +37,7 @@ MAX_REQUEST_BYTES = 3 << 19
 """1.5 MiB, etcd's default limit."""
 MAX_STREAMED_BYTES = 16 << 10
 """The size limit for one request in a stream. The largest such request contains two keys."""
-OUT_OF_MEMORY = Status(Grpc.UNAVAILABLE, f"raftd: {NO_MEMORY}")
+OUT_OF_MEMORY = GrpcStatus(Grpc.UNAVAILABLE, f"raftd: {NO_MEMORY}")
 _TIMEOUT = re.compile(rb"([0-9]{1,18})([HMSmun])")
 _SECONDS = {b"H": 3600, b"M": 60, b"S": 1, b"m": 1e-3, b"u": 1e-6, b"n": 1e-9}
 _CALLS_OF_TASK = 4
@@ -118,9 +118,9 @@ class Call(ABC):
     def _send(self, encoded: Pieces) -> bool: ...
 
     @abstractmethod
-    def _end(self, outcome: Status) -> None: ...
+    def _end(self, outcome: GrpcStatus) -> None: ...
 
-    def end(self, outcome: Status) -> None:
+    def end(self, outcome: GrpcStatus) -> None:
         """End a stream, or any call with an error."""
         if not self.exchange.is_gone:
             self.api.metrics.requests[self.PROTOCOL][status.RESULTS[outcome.code]] += 1
@@ -221,11 +221,11 @@ class Call(ABC):
         else:
             self.end(self.no_memory_for(sum(map(len, pieces))))
 
-    def no_memory_for(self, size: int) -> Status:
+    def no_memory_for(self, size: int) -> GrpcStatus:
         if size <= self.exchange.connection.limits.memory_bytes // 2:
             return OUT_OF_MEMORY
         text = f"raftd: the response is too large ({size} bytes); set a limit in the request"
-        return Status(Grpc.RESOURCE_EXHAUSTED, text)
+        return GrpcStatus(Grpc.RESOURCE_EXHAUSTED, text)
 
     def fail(self, error: Exception) -> None:
         log.debug("%s of %s failed: %s", self.method.name, self.caller.client, error)
@@ -324,4 +324,4 @@ class Call(ABC):
 def _failure(http_status: int, text: str) -> Failure:
     if http_status == 413:
         return Failure(status.TOO_LARGE)
-    return Failure(Status(Grpc.UNAVAILABLE, f"raftd: {text}"))
+    return Failure(GrpcStatus(Grpc.UNAVAILABLE, f"raftd: {text}"))

@@ -24,7 +24,7 @@ from raftd.etcd.admission import Admission
 from raftd.etcd.attempts import LoginSource
 from raftd.etcd.call import MAX_STREAMED_BYTES, Call
 from raftd.etcd.messages import pb
-from raftd.etcd.status import Failure, Grpc, Status
+from raftd.etcd.status import Failure, Grpc, GrpcStatus
 from raftd.etcd.watch import NO_WATCH, watch
 from raftd.http.connection import Connection
 from raftd.http.listener import Listener
@@ -38,7 +38,7 @@ _PUBLIC = {"Auth/Authenticate", "Cluster/MemberList"}
 """Methods that need no login and ignore tokens, like /health and /version. Patroni 3.0 lists the
 members before it logs in, and again with an expired token."""
 _TOKEN_HEADERS = (b"token", b"grpc-metadata-token", b"authorization")
-_CHANGED = Status(Grpc.UNAVAILABLE, "raftd: this client's password or permissions have changed")
+_CHANGED = GrpcStatus(Grpc.UNAVAILABLE, "raftd: this client's password or permissions have changed")
 """UNAVAILABLE makes clients log in again and resume their watches."""
 
 
@@ -199,7 +199,7 @@ def _if_small(call: Call, proceed: Callable[[], object]) -> None:
         proceed()
 
 
-def _refuse(call: Call, why: Status) -> None:
+def _refuse(call: Call, why: GrpcStatus) -> None:
     if call.method.handler is watch:
         handler = partial(_refuse_watches, why)
         call.method = msgspec.structs.replace(call.method, handler=handler)
@@ -208,7 +208,7 @@ def _refuse(call: Call, why: Status) -> None:
         call.end(why)
 
 
-async def _refuse_watches(why: Status, call: Call) -> None:
+async def _refuse_watches(why: GrpcStatus, call: Call) -> None:
     """Accept the stream as etcd does, and cancel each watch with the reason that clients expect."""
     while (request := await call.receive()) is not None:
         if request.HasField("create_request"):

@@ -12,7 +12,7 @@ from raftd.config.urls import Url, parse_url
 from raftd.etcd import status
 from raftd.etcd.call import Call
 from raftd.etcd.messages import Message, pb
-from raftd.etcd.status import Failure, Grpc, Status
+from raftd.etcd.status import Failure, Grpc, GrpcStatus
 from raftd.http.connection import Client
 from raftd.setting_table import InvalidSetting
 from raftd.wire import address
@@ -106,7 +106,7 @@ def alarm(call: Call, request: Message) -> None:
     """Report no alarms: raftd has no quota, so there is nothing to list or disarm."""
     if request.action == pb.AlarmAction.ACTIVATE:
         raise Failure(
-            Status(Grpc.UNIMPLEMENTED, "raftd: alarms are not supported; use `raftctl status`")
+            GrpcStatus(Grpc.UNIMPLEMENTED, "raftd: alarms are not supported; use `raftctl status`")
         )
     call.reply(pb.HeaderResponse(header=call.port.header()))
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from raftd.api.kv.revisions import Change
+from raftd.api.kv.revisions import WatchUpdate
 from raftd.etcd.call import MAX_REQUEST_BYTES, Call
 from raftd.etcd.messages import Message, pb
 from raftd.etcd.responses import fill_item
@@ -45,7 +45,7 @@ class Format(msgspec.Struct, frozen=True):
     fragments: bool
     """Split a revision into several responses of about MAX_REQUEST_BYTES: etcd's `fragment`."""
 
-    def __call__(self, change: Change) -> Events:
+    def __call__(self, change: WatchUpdate) -> Events:
         parts: list[Pieces] = []
         pages: list[Pieces] = []
         page = pb.WatchResponse()
@@ -72,7 +72,7 @@ class Format(msgspec.Struct, frozen=True):
             parts.append(self.protocol.join(pages))
         return Events(change.revision, tuple(parts), not change.events)
 
-    def _wanted(self, change: Change) -> Iterator[tuple[Event, Item | None]]:
+    def _wanted(self, change: WatchUpdate) -> Iterator[tuple[Event, Item | None]]:
         """Yield the events that pass the filters, each with its previous version if requested.
 
         A revision can change a key twice. Both events then get the version from before it."""

@@ -15,7 +15,7 @@ from raftd.etcd.call import MAX_REQUEST_BYTES, MAX_STREAMED_BYTES, Call
 from raftd.etcd.json_form import first_value, from_json, to_json
 from raftd.etcd.messages import REPEATED, Message
 from raftd.etcd.method import Kind
-from raftd.etcd.status import Failure, Grpc, Status
+from raftd.etcd.status import Failure, Grpc, GrpcStatus
 from raftd.http.exchange import Headers
 from raftd.http.output import Pieces
 
@@ -103,7 +103,7 @@ class JsonCall(Call):
             self.exchange.begin(200, JSON)
         return self.exchange.send(b'{"result":', *encoded, b"}\n")
 
-    def _end(self, outcome: Status) -> None:
+    def _end(self, outcome: GrpcStatus) -> None:
         http = HTTPStatus.OK
         body = b""
         if outcome.code:
@@ -117,7 +117,7 @@ class JsonCall(Call):
             self.exchange.send(body)
             self.exchange.end()
 
-    def _error(self, outcome: Status, http: HTTPStatus) -> object:
+    def _error(self, outcome: GrpcStatus, http: HTTPStatus) -> object:
         error = {"code": outcome.code, "message": outcome.text}
         if self.method.kind in _ONE_RESPONSE:
             return {"error": outcome.text, **error}

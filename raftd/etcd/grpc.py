@@ -17,7 +17,7 @@ from raftd.etcd import status
 from raftd.etcd.call import MAX_REQUEST_BYTES, MAX_STREAMED_BYTES, Call
 from raftd.etcd.messages import Message
 from raftd.etcd.method import Kind
-from raftd.etcd.status import Failure, Grpc, Status, invalid
+from raftd.etcd.status import Failure, Grpc, GrpcStatus, invalid
 from raftd.http.exchange import BRIEF_BYTES, Headers
 from raftd.http.output import Pieces
 
@@ -29,7 +29,7 @@ _UNESCAPED = " " + string.punctuation.replace("%", "")
 _MAX_TEXT = 500
 _HAS_LENGTH = 2
 """Protobuf's wire type for a message."""
-_COMPRESSED = Status(Grpc.UNIMPLEMENTED, "raftd: compression is not supported; turn it off")
+_COMPRESSED = GrpcStatus(Grpc.UNIMPLEMENTED, "raftd: compression is not supported; turn it off")
 
 
 class GrpcCall(Call):
@@ -95,7 +95,7 @@ class GrpcCall(Call):
             self.exchange.begin(200, _HEADERS)
         return self.exchange.send(*_framed(encoded))
 
-    def _end(self, outcome: Status) -> None:
+    def _end(self, outcome: GrpcStatus) -> None:
         text = quote(outcome.text[:_MAX_TEXT].strip(), _UNESCAPED, errors="replace")
         trailers = (b"grpc-status", b"%d" % outcome.code), (b"grpc-message", text.encode())
         if self.exchange.has_begun:

@@ -13,7 +13,7 @@ from raftd.errors import CallFailed
 from raftd.etcd.call import Call
 from raftd.etcd.gateway import JSON
 from raftd.etcd.messages import Message, pb
-from raftd.etcd.status import Failure, Grpc, Status
+from raftd.etcd.status import Failure, Grpc, GrpcStatus
 from raftd.http.exchange import TEXT
 
 Check = Callable[[Call], Awaitable[str]]
@@ -124,7 +124,7 @@ async def _serving(call: Call, request: Message) -> Message:
 
 async def grpc_check(call: Call, request: Message) -> Message:
     if request.service:
-        raise Failure(Status(Grpc.NOT_FOUND, "unknown service"))
+        raise Failure(GrpcStatus(Grpc.NOT_FOUND, "unknown service"))
     return await _serving(call, request)
 
 

@@ -32,7 +32,7 @@ from raftd.etcd.lock_guard import predecessor, queue_of
 from raftd.etcd.messages import Message, pb
 from raftd.etcd.operations import key_of as required_key
 from raftd.etcd.responses import fill_item, items_of
-from raftd.etcd.status import Failure, Grpc, Status
+from raftd.etcd.status import Failure, Grpc, GrpcStatus
 from raftd.state_machine.kv.commands import Assign, Condition, Remove, Select, Transaction
 from raftd.state_machine.kv.locks import key_of
 from raftd.state_machine.kv.queries import Found, Item, Transacted
@@ -42,11 +42,11 @@ DEFAULT_TTL_MS = 60_000
 """The TTL of the lease that is created for a request without one. That lease is never renewed."""
 _RETRY_INTERVAL = 0.2
 # etcd has no codes for the errors of these services.
-_NO_LEASE = Status(Grpc.UNKNOWN, status.LEASE_NOT_FOUND.text)
-_EXPIRED = Status(Grpc.UNKNOWN, "mutex: session is expired")
-_NOT_LEADER = Status(Grpc.UNKNOWN, "election: not leader")
-_NO_LEADER = Status(Grpc.UNKNOWN, "election: no leader")
-_NO_LEADER_KEY = Status(Grpc.UNKNOWN, '"leader" field must be provided')
+_NO_LEASE = GrpcStatus(Grpc.UNKNOWN, status.LEASE_NOT_FOUND.text)
+_EXPIRED = GrpcStatus(Grpc.UNKNOWN, "mutex: session is expired")
+_NOT_LEADER = GrpcStatus(Grpc.UNKNOWN, "election: not leader")
+_NO_LEADER = GrpcStatus(Grpc.UNKNOWN, "election: no leader")
+_NO_LEADER_KEY = GrpcStatus(Grpc.UNKNOWN, '"leader" field must be provided')
 
 
 async def lock(call: Call, request: Message) -> Message:

@@ -12,7 +12,7 @@ from raftd.etcd.call import Call
 from raftd.etcd.messages import Message, pb
 from raftd.etcd.method import Kind, Method
 from raftd.etcd.snapshots import snapshot
-from raftd.etcd.status import Failure, Grpc, Status
+from raftd.etcd.status import Failure, Grpc, GrpcStatus
 from raftd.etcd.watch import watch
 
 
@@ -22,7 +22,7 @@ def _local(
     return Method(name, path, request, handler, Kind.QUICK, needs_store=False)
 
 
-def _failing(name: str, path: str, outcome: Status) -> Method:
+def _failing(name: str, path: str, outcome: GrpcStatus) -> Method:
     def fail(*_: object) -> NoReturn:
         raise Failure(outcome)
 
@@ -31,7 +31,7 @@ def _failing(name: str, path: str, outcome: Status) -> Method:
 
 def _missing(name: str, path: str, instead: str) -> Method:
     text = f"raftd: {name.rpartition('/')[2]} is not implemented: {instead}"
-    return _failing(name, path, Status(Grpc.UNIMPLEMENTED, text))
+    return _failing(name, path, GrpcStatus(Grpc.UNIMPLEMENTED, text))
 
 
 _COMPARED = "nodes compare their state automatically; run `raftctl status` to see the result"
@@ -109,8 +109,10 @@ METHODS = (
     ),
 )
 _USERS = _missing("Auth", "", "use `raftctl clients` for users, passwords and permissions")
-_NOT_FOUND = _failing("Other", "", Status(Grpc.NOT_FOUND, "raftd: no such path in etcd's v3 API"))
-_NOT_POST = _failing("Other", "", Status(Grpc.UNIMPLEMENTED, "Method Not Allowed"))
+_NOT_FOUND = _failing(
+    "Other", "", GrpcStatus(Grpc.NOT_FOUND, "raftd: no such path in etcd's v3 API")
+)
+_NOT_POST = _failing("Other", "", GrpcStatus(Grpc.UNIMPLEMENTED, "Method Not Allowed"))
 _UNKNOWN = msgspec.structs.replace(
     _missing("this method", "", "raftd supports only a subset of etcd's v3 API"),
     kind=Kind.STREAM,  # it may be a stream, whose client waits for a response before it closes

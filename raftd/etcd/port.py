@@ -25,7 +25,7 @@ from raftd.etcd.grpc import CONTENT_TYPE, GrpcCall
 from raftd.etcd.messages import Message, pb
 from raftd.etcd.page_queue import PageQueue
 from raftd.etcd.port_checks import PortChecks
-from raftd.etcd.status import Grpc, Status
+from raftd.etcd.status import Grpc, GrpcStatus
 from raftd.http.exchange import Exchange
 from raftd.http.http2 import Http2
 from raftd.http.listener import Listener
@@ -138,7 +138,7 @@ class Port:
         if reason is None or methods.is_always_served(call.method):
             return False
         call.is_rejected = True
-        call.end(Status(Grpc.UNAVAILABLE, f"raftd: {reason}"))
+        call.end(GrpcStatus(Grpc.UNAVAILABLE, f"raftd: {reason}"))
         return True
 
     async def _begin_with_first_leader(self, call: Call) -> None:

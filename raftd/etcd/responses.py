@@ -14,7 +14,7 @@ from typing import NamedTuple, cast
 from raftd.etcd import streaming
 from raftd.etcd.call import Call
 from raftd.etcd.messages import Message, pb
-from raftd.etcd.status import Failure, Grpc, Status
+from raftd.etcd.status import Failure, Grpc, GrpcStatus
 from raftd.http.output import Pieces
 from raftd.state_machine.kv.commands import Assign, Remove, Select, Transaction
 from raftd.state_machine.kv.packing import PAGE_BYTES
@@ -137,7 +137,7 @@ async def _reply_large(
             f"raftd: the write was committed at revision {result.revision}, but its response failed"
         )
         reason = error.status.text.removeprefix("raftd: ")
-        raise Failure(Status(Grpc.UNAVAILABLE, f"{text}: {reason}")) from None
+        raise Failure(GrpcStatus(Grpc.UNAVAILABLE, f"{text}: {reason}")) from None
 
 
 async def _reply_from_memory(call: Call, make: Callable[[], Awaitable[Pieces]]) -> None:

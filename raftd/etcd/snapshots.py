@@ -10,12 +10,12 @@ import trio
 from raftd.etcd import snapshot_file
 from raftd.etcd.call import Call
 from raftd.etcd.messages import Message, pb
-from raftd.etcd.status import Failure, Grpc, Status
+from raftd.etcd.status import Failure, Grpc, GrpcStatus
 
 WRITE_TIMEOUT = 60.0
 """Seconds after which a client that reads nothing is aborted, because it blocks other snapshots."""
 _PIECE_BYTES = 128 << 10
-_NOT_READ = Status(
+_NOT_READ = GrpcStatus(
     Grpc.UNAVAILABLE, f"raftd: snapshot aborted: the client read nothing for {WRITE_TIMEOUT:g} s"
 )
 
@@ -29,7 +29,7 @@ async def snapshot(call: Call, _: Message) -> None:
         is_full = error.errno in {errno.ENOSPC, errno.EDQUOT}
         code = Grpc.RESOURCE_EXHAUSTED if is_full else Grpc.UNAVAILABLE
         text = f"raftd: cannot create the snapshot: {error.strerror}; try another node"
-        raise Failure(Status(code, text)) from None
+        raise Failure(GrpcStatus(code, text)) from None
 
 
 async def _send(call: Call, file: int, revision: int) -> None:

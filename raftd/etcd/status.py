@@ -1,4 +1,4 @@
-"""The errors that etcd's clients see: `Status`, and `status_of`, which maps raftd's exceptions.
+"""The errors that etcd's clients see: `GrpcStatus`, and `status_of`, which maps raftd's exceptions.
 
 Clients recognize errors by code and exact text. UNAVAILABLE makes them retry or switch to another
 node, so it is the default for any failure that the tables here do not list.
@@ -41,26 +41,26 @@ RESULTS = dict.fromkeys(Grpc, requests.REJECTED) | {
 """How each code counts in the metrics."""
 
 
-class Status(NamedTuple):
+class GrpcStatus(NamedTuple):
     code: Grpc
     text: str
 
 
 class Failure(Exception):
-    def __init__(self, status: Status) -> None:
+    def __init__(self, status: GrpcStatus) -> None:
         super().__init__(status.text)
         self.status = status
 
 
 def invalid(text: str) -> Failure:
-    return Failure(Status(Grpc.INVALID_ARGUMENT, f"raftd: {text}"))
+    return Failure(GrpcStatus(Grpc.INVALID_ARGUMENT, f"raftd: {text}"))
 
 
-def _etcd(code: Grpc, text: str) -> Status:
-    return Status(code, f"etcdserver: {text}")
+def _etcd(code: Grpc, text: str) -> GrpcStatus:
+    return GrpcStatus(code, f"etcdserver: {text}")
 
 
-OK = Status(Grpc.OK, "")
+OK = GrpcStatus(Grpc.OK, "")
 EMPTY_KEY = _etcd(Grpc.INVALID_ARGUMENT, "key is not provided")
 KEY_NOT_FOUND = _etcd(Grpc.INVALID_ARGUMENT, "key not found")
 VALUE_PROVIDED = _etcd(Grpc.INVALID_ARGUMENT, "value is provided")
@@ -69,7 +69,7 @@ TOO_MANY_OPERATIONS = _etcd(Grpc.INVALID_ARGUMENT, "too many operations in txn r
 DUPLICATE_KEY = _etcd(Grpc.INVALID_ARGUMENT, "duplicate key given in txn request")
 INVALID_SORT = _etcd(Grpc.INVALID_ARGUMENT, "invalid sort option")
 TOO_LARGE = _etcd(Grpc.INVALID_ARGUMENT, "request is too large")
-DEADLINE = Status(Grpc.DEADLINE_EXCEEDED, "context deadline exceeded")
+DEADLINE = GrpcStatus(Grpc.DEADLINE_EXCEEDED, "context deadline exceeded")
 LEASE_NOT_FOUND = _etcd(Grpc.NOT_FOUND, "requested lease not found")
 DENIED = _etcd(Grpc.PERMISSION_DENIED, "permission denied")
 NO_AUTHENTICATION = _etcd(Grpc.FAILED_PRECONDITION, "authentication is not enabled")
@@ -84,7 +84,7 @@ TIMED_OUT = _etcd(Grpc.UNAVAILABLE, "request timed out")
 STOPPED = _etcd(Grpc.UNAVAILABLE, "server stopped")
 NOT_CAPABLE = _etcd(Grpc.UNAVAILABLE, "not capable")
 
-_WITH_ETCDS_TEXT: dict[str, Status] = {
+_WITH_ETCDS_TEXT: dict[str, GrpcStatus] = {
     Code.NO_QUORUM: NO_LEADER,
     Code.OUTCOME_UNKNOWN: TIMED_OUT,
     Code.BUSY: TIMED_OUT,
@@ -107,13 +107,13 @@ _WITH_OWN_TEXT: dict[str, Grpc] = {
 }
 
 
-def as_reason(outcome: Status) -> str:
+def as_reason(outcome: GrpcStatus) -> str:
     """Format a status as the `cancel_reason` of a watch, in the wording of Go's gRPC library."""
     code = outcome.code.name.title().replace("_", "")
     return f"rpc error: code = {code} desc = {outcome.text}"
 
 
-def status_of(error: Exception) -> Status:
+def status_of(error: Exception) -> GrpcStatus:
     """Return the status for an exception. Log the exception if it is unexpected."""
     if isinstance(error, ExceptionGroup):
         return status_of(error.exceptions[0])
@@ -123,6 +123,6 @@ def status_of(error: Exception) -> Status:
         return NO_SPACE
     if not isinstance(error, CallFailed):
         log.error("a call failed unexpectedly", exc_info=error)
-        return Status(Grpc.UNAVAILABLE, "raftd: unexpected failure; see the node's log")
+        return GrpcStatus(Grpc.UNAVAILABLE, "raftd: unexpected failure; see the node's log")
     code = _WITH_OWN_TEXT.get(error.code, Grpc.UNAVAILABLE)
-    return _WITH_ETCDS_TEXT.get(error.code) or Status(code, f"raftd: {error}")
+    return _WITH_ETCDS_TEXT.get(error.code) or GrpcStatus(code, f"raftd: {error}")

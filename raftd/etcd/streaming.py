@@ -20,7 +20,7 @@ import trio
 from raftd import errors
 from raftd.etcd import status
 from raftd.etcd.call import OUT_OF_MEMORY, Call
-from raftd.etcd.status import Failure, Grpc, Status
+from raftd.etcd.status import Failure, Grpc, GrpcStatus
 from raftd.http.output import Pieces
 from raftd.state_machine.kv.queries import Found, Item, Listing, Measured
 
@@ -34,10 +34,10 @@ _CALLS_OF_PAGE = 128
 """The scheduling cost of encoding one page, measured in quick calls."""
 _CLOSING_BYTES = 2
 """The bytes that `Call.join` may remove from the end of a page: "]}" in JSON."""
-_OVERLOADED = Status(
+_OVERLOADED = GrpcStatus(
     Grpc.UNAVAILABLE, "raftd: the node is too busy to finish this response; try again later"
 )
-_TRIMMED = Status(
+_TRIMMED = GrpcStatus(
     Grpc.UNAVAILABLE,
     "raftd: keys in this response have changed, and their old versions were trimmed from the"
     " history before they were sent; try again, or increase history_bytes",
@@ -162,7 +162,9 @@ def _check_size(call: Call, size: int) -> None:
     most = call.MAX_RESPONSE_BYTES
     if most is not None and size > most:
         text = f"raftd: the response would exceed {most} bytes"
-        raise Failure(Status(Grpc.RESOURCE_EXHAUSTED, f"{text}: set a limit, and read in pages"))
+        raise Failure(
+            GrpcStatus(Grpc.RESOURCE_EXHAUSTED, f"{text}: set a limit, and read in pages")
+        )
 
 
 async def send(call: Call, pieces: Pieces) -> None:

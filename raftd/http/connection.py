@@ -1,7 +1,8 @@
 """`Connection`: one client's socket, with TLS, fairly scheduled reads and non-blocking writes.
 
-A `Session` (http1.py, http2.py) turns its bytes into exchanges. Nothing is read while requests wait
-for their turn or the socket is full, so a client that sends too much only fills its own buffers.
+An `HttpSession` (http1.py, http2.py) turns its bytes into exchanges. Nothing is read while
+requests wait for their turn or the socket is full, so a client that sends too much only fills its
+own buffers.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ class Client(msgspec.Struct, frozen=True):
     certificate: bytes = b""
 
 
-class Session(Protocol):
+class HttpSession(Protocol):
     @property
     def is_busy(self) -> bool: ...
 
@@ -96,7 +97,7 @@ class _Listener(Protocol):
 
     @property
     def tls(self) -> ClientTls: ...
-    def establish(self, connection: Connection, *, http2: bool) -> Session: ...
+    def establish(self, connection: Connection, *, http2: bool) -> HttpSession: ...
     def forget(self, connection: Connection) -> None: ...
     def refused(self, client: Client, error: OSError) -> None: ...
 
@@ -117,7 +118,7 @@ class Connection:
         self._memory = listener.budget.memory
         self._socket = sock
         self._held = 0
-        self._session: Session | None = None
+        self._session: HttpSession | None = None
         self._first_bytes = b""
         self._output = memoryview(b"")
         self._opened = self.scheduler.now
@@ -274,7 +275,7 @@ class Connection:
                     resume()
         self.resume()
 
-    def _write(self, session: Session) -> None:
+    def _write(self, session: HttpSession) -> None:
         for _ in range(_WRITES_PER_TURN):
             self._output = self._output or memoryview(session.take_output())
             if not self._output:

@@ -1,4 +1,4 @@
-"""HTTP/1.1, using h11: `Http1` is a connection's `Session`, with one exchange at a time.
+"""HTTP/1.1, using h11: `Http1` is a connection's `HttpSession`, with one exchange at a time.
 
 The response may begin before the request is complete, and each `send` is one chunk.
 """

@@ -1,4 +1,4 @@
-"""HTTP/2, using libnghttp2: `Http2` is a connection's `Session`, with one exchange per stream.
+"""HTTP/2, using libnghttp2: `Http2` is a connection's `HttpSession`, with one exchange per stream.
 
 The library validates frames, implements HPACK and flow control, and stops floods of control frames.
 Its callbacks only record what happened: handlers run after the library has returned.

@@ -24,7 +24,7 @@ from raftd.api.base.budget import Budget
 from raftd.api.base.limits import Limits
 from raftd.findings import Fact
 from raftd.http.client_tls import ClientTls
-from raftd.http.connection import Client, Connection, Session
+from raftd.http.connection import Client, Connection, HttpSession
 from raftd.http.exchange import Exchange
 from raftd.http.http1 import Http1
 from raftd.scheduler.scheduler import Scheduler
@@ -60,7 +60,7 @@ class Listener:
         scheduler: Scheduler,
         handler: Callable[[Exchange], object],
         limits: Limits,
-        http2: Callable[[Connection], Session] | None = None,
+        http2: Callable[[Connection], HttpSession] | None = None,
     ) -> None:
         self.scheduler = scheduler
         self.handler = handler
@@ -165,7 +165,7 @@ class Listener:
         self.budget.poller.check_regularly(connection)
         connection.resume()
 
-    def establish(self, connection: Connection, *, http2: bool) -> Session:
+    def establish(self, connection: Connection, *, http2: bool) -> HttpSession:
         """Admit an identified client that has sent its first bytes, and return its session.
 
         Raises ConnectionRefusedError at the connection limit, unless another can be replaced."""

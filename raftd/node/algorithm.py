@@ -12,7 +12,7 @@ from itertools import pairwise
 
 import trio
 
-from raftd.raft.changes import Change
+from raftd.raft.changes import MembershipChange
 from raftd.raft.log import Entry, EntryType
 from raftd.raft.messages import (
     InstallSnapshotRequest,
@@ -37,7 +37,7 @@ class Algorithm:
         self.state: View = raft.state
         self.act: Call = bool
         """Called when something has changed. The loop sets it once, at startup."""
-        self.handed_over_term = -1
+        self.transfer_term = -1
         """The last term whose leader is known to have started a leadership transfer."""
         self.transfer_reason = ""
         """The reason for this node's last leadership transfer, for raftd.node.events."""
@@ -50,9 +50,9 @@ class Algorithm:
 
     def receive(self, sender: str, message: Message) -> None:
         if type(message) is TimeoutNowRequest:
-            self.handed_over_term = message.term
+            self.transfer_term = message.term
         elif type(message) is RequestVoteRequest and message.leadership_transfer:
-            self.handed_over_term = message.term - 1
+            self.transfer_term = message.term - 1
         self._raft.receive(trio.current_time(), sender, message)
         self.changed()
 
@@ -72,7 +72,7 @@ class Algorithm:
         self.changed()
         return appended
 
-    def change_membership(self, change: Change) -> tuple[int, int]:
+    def change_membership(self, change: MembershipChange) -> tuple[int, int]:
         """Begin the change, and return its index and term. Raises NotLeader, Busy,
         ChangeRefused."""
         appended = self._raft.change_membership(trio.current_time(), change)

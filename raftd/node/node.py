@@ -28,7 +28,7 @@ from raftd.node.admin.members import Members
 from raftd.node.admin.old_cluster import OldCluster
 from raftd.node.admin.reports import NodeReport
 from raftd.node.admin.reseeding import Reseeded, Reseeding
-from raftd.node.admin.status import Status
+from raftd.node.admin.status import StatusReporter
 from raftd.node.admin.trimming import Trimming
 from raftd.node.admin.write_test import WriteTest
 from raftd.node.algorithm import Algorithm
@@ -65,7 +65,7 @@ from raftd.node.sessions.renewals import Renewals
 from raftd.node.space.gauge import Gauge, Meter
 from raftd.node.space.guard import SpaceGuard
 from raftd.node.space.warnings import SpaceWarnings
-from raftd.raft.changes import Change
+from raftd.raft.changes import MembershipChange
 from raftd.raft.log import EntryType
 from raftd.raft.raft import Raft
 from raftd.raft.state import LEADER, Role
@@ -158,7 +158,7 @@ class Node:
         self.examination = examination
         write_test = WriteTest(core, self.writes)
         voter = self.renewals.voter
-        self.status_view = Status(
+        self.status_view = StatusReporter(
             core,
             self.applier,
             self.peers,
@@ -330,7 +330,7 @@ class Node:
         return await self.leadership.transfer(target, timeout=timeout)
 
     async def change_members(
-        self, change: Change, *, dry_run: bool, force: bool, timeout: float
+        self, change: MembershipChange, *, dry_run: bool, force: bool, timeout: float
     ) -> ChangeReport:
         """Change the membership. The report describes the effect, and whether it was made."""
         if (refusal := self._refusal()) is not None:
@@ -386,7 +386,7 @@ class Node:
         self.integrity.retry_repair()
         return reseeded
 
-    async def hand_over(self, timeout: float) -> None:
+    async def give_up_leadership(self, timeout: float) -> None:
         """Transfer leadership before a shutdown, if this node is the leader."""
         if self.core.state.role is not Role.LEADER:
             return

@@ -67,7 +67,7 @@ class RevokeCertificates(msgspec.Struct, frozen=True, tag="revoke"):
     revoked: str
 
 
-Change = (
+MembershipChange = (
     AddMember
     | PromoteMember
     | DemoteMember
@@ -123,7 +123,7 @@ class _Draft:
         )
 
 
-def target(members: Configuration, change: Change, index: int) -> Configuration:
+def target(members: Configuration, change: MembershipChange, index: int) -> Configuration:
     """Return the configuration after `change`. `members` must not be joint. `index` is that of the
     new CONFIGURATION entry, which is a new member's membership index. Raises ChangeRefused."""
     assert not members.is_joint, "one change at a time"

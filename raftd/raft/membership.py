@@ -14,7 +14,7 @@ from collections.abc import Callable
 from functools import reduce
 
 from raftd.raft import append_entries, changes
-from raftd.raft.changes import Change
+from raftd.raft.changes import MembershipChange
 from raftd.raft.configuration import Configuration, encode
 from raftd.raft.log import EntryType
 from raftd.raft.progress import Progress
@@ -34,7 +34,7 @@ def why_busy(state: View) -> str | None:
     return None
 
 
-def begin(state: State, now: float, change: Change) -> int:
+def begin(state: State, now: float, change: MembershipChange) -> int:
     """Append the first entry of `change` and return its index. Only possible if `why_busy` returns
     None. Raises ChangeRefused."""
     assert why_busy(state) is None

@@ -23,7 +23,7 @@ from raftd.raft import (
     timeout_now,
     timeouts,
 )
-from raftd.raft.changes import Change
+from raftd.raft.changes import MembershipChange
 from raftd.raft.log import Entry, EntryType
 from raftd.raft.messages import (
     AppendEntriesRequest,
@@ -147,7 +147,7 @@ class Raft:
             raise Busy(f"{uncommitted_bytes} bytes are waiting to be committed")
         return append_entries.append(state, kind, payloads), state.current_term
 
-    def change_membership(self, now: float, change: Change) -> tuple[int, int]:
+    def change_membership(self, now: float, change: MembershipChange) -> tuple[int, int]:
         """Start to change the members (paper section 6). Returns index and term of the first entry.
 
         The leader, or the next one, completes the change without further calls. Raises NotLeader,

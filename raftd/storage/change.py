@@ -24,7 +24,7 @@ class DiskHealth:
         assert not self.closed, "the directory is closed"
 
 
-class Change:
+class DirectoryChange:
     """A reusable context manager for changes to the directory. It converts an OSError to
     StorageFailed. After any exception except DiskFull and SnapshotRejected, all further changes
     fail."""

@@ -27,7 +27,7 @@ from raftd.raft.log import Entry, EntryType
 from raftd.raft.persistent import HardState, SnapshotMetadata
 from raftd.reports import SegmentInfo
 from raftd.storage import losses
-from raftd.storage.change import Change, DiskHealth
+from raftd.storage.change import DirectoryChange, DiskHealth
 from raftd.storage.cluster_id import CLUSTER_ID_BYTES
 from raftd.storage.damage import Damage
 from raftd.storage.directory import (
@@ -105,7 +105,7 @@ class Disk:
         self._health = DiskHealth()
         self._writing = threading.Lock()
         self._peers_lock = threading.Lock()
-        self._saving = Change(self._health, "write to", opened.directory.path)
+        self._saving = DirectoryChange(self._health, "write to", opened.directory.path)
         self.identity = opened.document.identity
         self.notes = opened.notes
         self.was_clean = opened.was_clean
@@ -476,5 +476,5 @@ class Disk:
             self.on_damage(Damage.of(error))
             raise
 
-    def _changing(self, what: str, path: Path) -> Change:
-        return Change(self._health, what, path)
+    def _changing(self, what: str, path: Path) -> DirectoryChange:
+        return DirectoryChange(self._health, what, path)

@@ -1,4 +1,4 @@
-"""`Spares`: temporary connections that work as soon as a network outage is over.
+"""`SpareConnections`: temporary connections that work as soon as a network outage is over.
 
 TCP doubles its retransmission timeout, so a connection can stay silent for twice as long as the
 outage. A lost SYN is repeated only after a second. The caller of `open` therefore starts many
@@ -28,7 +28,7 @@ LIFETIME = 6.0
 """Seconds until a spare is closed. By then, the regular connection has normally recovered."""
 
 
-class Spares:
+class SpareConnections:
     """At most one spare connection to each peer. `connect` creates it."""
 
     def __init__(self, scheduler: Scheduler, connect: Callable[[str, ResolvedHost], Peer]) -> None:

@@ -29,7 +29,7 @@ from raftd.transport.errors import AddressInUse, CannotListen, NotConnected, Unr
 from raftd.transport.peer import Peer
 from raftd.transport.server import MAX_CONNECTIONS, Handler, Server
 from raftd.transport.single_calls import SingleCalls
-from raftd.transport.spares import Spares
+from raftd.transport.spares import SpareConnections
 from raftd.transport.tls import Tls
 from raftd.transport.trust import OwnKey, Trust, VerifiedPeer, fingerprint
 
@@ -83,7 +83,7 @@ class Transport:
         self._peers: dict[str, Peer] = {}
         self._secondary: dict[str, Peer] = {}
         """Second connections, by the name of the peer."""
-        self._spares = Spares(scheduler, self._additional)
+        self._spares = SpareConnections(scheduler, self._additional)
         self._single_calls = SingleCalls(scheduler, self._peer)
         self._serving = trio.CancelScope()
         self._server: Server | None = None
@@ -285,7 +285,7 @@ class Transport:
         return self._peers[name].responder if name in self._peers else None
 
     async def open_spare(self, name: str, max_age: float) -> bool:
-        """Try once to open a spare connection: see `Spares.open`."""
+        """Try once to open a spare connection: see `SpareConnections.open`."""
         return name in self._peers and await self._spares.open(name, self._peers[name], max_age)
 
     def has_spare(self, name: str) -> bool:

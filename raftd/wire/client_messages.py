@@ -9,7 +9,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from raftd.raft.changes import Change
+from raftd.raft.changes import MembershipChange
 from raftd.raft.configuration import Configuration, Roster
 from raftd.raft.messages import Counter
 
@@ -271,7 +271,7 @@ class FetchResponse(msgspec.Struct, frozen=True, tag="fetch!"):
 class MembersRequest(msgspec.Struct, frozen=True, tag="members?"):
     """Change the members, or, with `dry_run`, only report what the change would mean."""
 
-    change: Change
+    change: MembershipChange
     dry_run: bool
     force: bool
     timeout_ms: Counter

@@ -38,7 +38,7 @@ UNFENCED = "unfenced"
 
 # The states of the health check, if it runs on the host.
 CHECK_PENDING = "pending"
-"""The check has no result yet. A standby nevertheless publishes `Status.UNFIT` in the queue."""
+"""The check has no result yet. A standby nevertheless publishes `UNFIT` in the queue."""
 CHECK_PASSES = "passes"
 CHECK_FAILS = "fails"
 
@@ -169,7 +169,7 @@ def _split_pairs(texts: Iterable[str], separator: str) -> dict[str, str]:
     return pairs
 
 
-class Change(NamedTuple):
+class ReportChange(NamedTuple):
     """A write to the key of a report. A deletion has the empty report."""
 
     key: str
@@ -191,7 +191,7 @@ def decode(value: str | bytes) -> Report:
     return report._replace(facts=plain_warnings.to_facts(plain))
 
 
-def busy_since(changes: Iterable[Change]) -> int | None:
+def busy_since(changes: Iterable[ReportChange]) -> int | None:
     """Return the time since which the set has been stopping or starting, possibly on several hosts
     in succession. Return None if the changes show no such period.
 
@@ -210,10 +210,10 @@ def busy_since(changes: Iterable[Change]) -> int | None:
     return since_ms
 
 
-def last_run(changes: Iterable[Change]) -> tuple[Report, Change] | None:
+def last_run(changes: Iterable[ReportChange]) -> tuple[Report, ReportChange] | None:
     """Return the last report in which the set was running or held, and the next change of its key.
     Return None if either is missing. `changes` are as for `busy_since`."""
-    following: dict[str, Change] = {}
+    following: dict[str, ReportChange] = {}
     for each in changes:
         if each.report.phase in {RUNNING, HOLDING}:
             return (each.report, following[each.key]) if each.key in following else None

@@ -7,10 +7,10 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from raftd.workloads import agents
-from raftd.workloads.agents import HOLDING, RUNNING, Change, Report
+from raftd.workloads.agents import HOLDING, RUNNING, Report, ReportChange
 from raftd.workloads.fact_codes import Code
 from raftd.workloads.services import Candidate
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 SLOW_MS = 20_000
 """A stop, a start, or both together in a move, should not take longer than this."""
@@ -48,7 +48,7 @@ class Service(NamedTuple):
     """The queue after services.merge_hold, starting with the holder. Empty if no agent is left."""
     reports: Mapping[int, Report]
     """The report of each agent, by its lease."""
-    changes: Sequence[Change] = ()
+    changes: Sequence[ReportChange] = ()
     """The latest changes of its reports, newest first. Not needed while `says_it_runs`."""
     failover_ms: int = 0
     """The time of the last move, or 0 if that move was planned."""
@@ -84,17 +84,21 @@ class Service(NamedTuple):
 
     @property
     def standbys(self) -> list[Candidate]:
-        return [each for each in self.candidates[1:] if each.status is not Status.PART]
+        return [each for each in self.candidates[1:] if each.status is not QueueStatus.PART]
 
     def is_faulty(self, standby: Candidate) -> bool:
-        is_expected = standby.status is Status.UNFIT and self.report(standby).exclusive
+        is_expected = standby.status is QueueStatus.UNFIT and self.report(standby).exclusive
         return standby.has_failed and not is_expected
 
     def works_only_on_holder(self, suitable: Collection[str]) -> bool:
         """Return whether the service works on its holder, and no standby on one of the `suitable`
         nodes could take over."""
         holder = self.candidates[0]
-        if holder.status is not Status.RUNS or self.report(holder).failure or self.is_left_over:
+        if (
+            holder.status is not QueueStatus.RUNS
+            or self.report(holder).failure
+            or self.is_left_over
+        ):
             return False
         return all(self.is_faulty(standby) for standby in self.standbys if standby.node in suitable)
 
@@ -119,7 +123,7 @@ class Service(NamedTuple):
         if report.is_busy:
             since_ms = agents.busy_since(self.changes) or since_ms
         elif self.changes and (
-            holder.status is not Status.WAITS or report.phase in {RUNNING, HOLDING}
+            holder.status is not QueueStatus.WAITS or report.phase in {RUNNING, HOLDING}
         ):
             since_ms = self.changes[0].time_ms  # the agent has written one key of the two so far
         # A time in the future is from an earlier leader's wrong clock. It must not hide an outage.
@@ -136,7 +140,7 @@ def evaluate(
     if not service.candidates:
         return Condition.ABANDONED
     holder = service.candidates[0]
-    if holder.node in gone or (holder.node in down and holder.status is Status.HELD_SILENT):
+    if holder.node in gone or (holder.node in down and holder.status is QueueStatus.HELD_SILENT):
         return Condition.HOST_GONE
     if service.is_held:
         return Condition.HELD
@@ -145,13 +149,13 @@ def evaluate(
 
 def _without_a_hold(service: Service, now_ms: int) -> Condition:
     holder = service.candidates[0]
-    if holder.status is Status.PART:
+    if holder.status is QueueStatus.PART:
         return Condition.PART
     if service.is_left_over:
         return Condition.LEFT_OVER
     if service.says_it_runs:
-        return Condition.RUNS if holder.status is Status.RUNS else Condition.AILING
-    if holder.status in {Status.WAITS, Status.RUNS, Status.AILING}:
+        return Condition.RUNS if holder.status is QueueStatus.RUNS else Condition.AILING
+    if holder.status in {QueueStatus.WAITS, QueueStatus.RUNS, QueueStatus.AILING}:
         return _while_changing(service, now_ms)
     return Condition.FAILED
 
@@ -160,7 +164,9 @@ def _while_changing(service: Service, now_ms: int) -> Condition:
     changing_ms, standbys = service.changing_ms(now_ms), service.standbys
     # If the set fails on all hosts, a new attempt must not briefly clear the finding.
     fails_elsewhere = bool(standbys) and all(map(service.is_faulty, standbys))
-    if changing_ms > DOWN_MS or (fails_elsewhere and service.candidates[0].status is Status.WAITS):
+    if changing_ms > DOWN_MS or (
+        fails_elsewhere and service.candidates[0].status is QueueStatus.WAITS
+    ):
         return Condition.OVERDUE
     is_slow = changing_ms > SLOW_MS or service.follows_outage(now_ms)
     return Condition.SLOW if is_slow else Condition.CHANGING

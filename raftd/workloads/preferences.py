@@ -11,7 +11,7 @@ from typing import NamedTuple, Protocol
 
 from raftd.workloads import services, stored_json
 from raftd.workloads.services import AGENT_STOPPED, Candidate, Move
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 
 class Preference(NamedTuple):
@@ -80,14 +80,14 @@ def should_return(
     any host has the turn to reboot."""
     if not preference.returns or fit_ms < preference.return_after_ms or is_rebooting:
         return False
-    if not candidates or candidates[0].status is not Status.RUNS:
+    if not candidates or candidates[0].status is not QueueStatus.RUNS:
         return False
     if any(each.status.is_held for each in candidates):
         return False
     chosen = services.better(candidates, None, drained, preference.nodes)
     if chosen is None or chosen.node not in preference.nodes:
         return False
-    return chosen.lease == lease and chosen.status is Status.WAITS
+    return chosen.lease == lease and chosen.status is QueueStatus.WAITS
 
 
 def drained_target(

@@ -13,7 +13,7 @@ from typing import NamedTuple, Protocol, TypeVar
 
 from raftd.workloads import stored_json
 from raftd.workloads.keys import UNITS
-from raftd.workloads.status import VETOED, Status
+from raftd.workloads.status import VETOED, QueueStatus
 
 # The steps of a hold: see raftd.ha.agent.maintenance_mode.
 ASKED, TAKEN, SAVED, RESUMING = "asked", "taken", "saved", "resuming"
@@ -44,8 +44,8 @@ class Candidate(NamedTuple):
     since_ms: int
 
     @property
-    def status(self) -> Status:
-        return Status.of(self.state)
+    def status(self) -> QueueStatus:
+        return QueueStatus.of(self.state)
 
     @property
     def has_failed(self) -> bool:
@@ -57,11 +57,11 @@ class Candidate(NamedTuple):
 
     @property
     def cannot_start(self) -> bool:
-        return self.status is Status.CANNOT_START
+        return self.status is QueueStatus.CANNOT_START
 
     @property
     def is_vetoed(self) -> bool:
-        return self.state.startswith(Status.CANNOT_START + VETOED)
+        return self.state.startswith(QueueStatus.CANNOT_START + VETOED)
 
 
 class LockClaim(Protocol):
@@ -140,13 +140,13 @@ def choose(
         status = candidate.status
         if candidate.is_vetoed:  # It must not keep the lock from a host that would try.
             return 3
-        if status in {Status.BROKEN, Status.CANNOT_START}:
+        if status in {QueueStatus.BROKEN, QueueStatus.CANNOT_START}:
             return 0 if candidate.node == wanted else 2
-        if status in {Status.UNFIT, Status.PART}:
+        if status in {QueueStatus.UNFIT, QueueStatus.PART}:
             return 5
         if status.works:
             return 0
-        if status is Status.AILING:
+        if status is QueueStatus.AILING:
             return 1
         return 4  # The set has just failed on this host, or cannot be stopped there.
 
@@ -174,7 +174,7 @@ def better(
     if the holder keeps it.
 
     A set is never stopped for a wanted host that cannot start it."""
-    found = [each for each in candidates if each.status is not Status.HELD_SILENT]
+    found = [each for each in candidates if each.status is not QueueStatus.HELD_SILENT]
     if any(each.node == wanted and each.cannot_start for each in found[1:]):
         wanted = None
     chosen = choose(found, wanted, drained, order)
@@ -201,7 +201,7 @@ def agent_of(unit: str) -> str:
 
 def is_only_part(candidates: Sequence[Candidate]) -> bool:
     """Return whether the unit is not elected itself, so that only other sets claim its lock."""
-    return bool(candidates) and all(each.status is Status.PART for each in candidates)
+    return bool(candidates) and all(each.status is QueueStatus.PART for each in candidates)
 
 
 def merge_hold(candidates: list[Candidate]) -> list[Candidate]:
@@ -209,7 +209,7 @@ def merge_hold(candidates: list[Candidate]) -> list[Candidate]:
 
     One key belongs to the hold, and the other to the agent. The status of the agent's key takes
     precedence, because it is more specific. The queue is unchanged unless that host is first."""
-    holds = [candidate for candidate in candidates if candidate.status is Status.HELD_SILENT]
+    holds = [candidate for candidate in candidates if candidate.status is QueueStatus.HELD_SILENT]
     if not holds or holds[0].node != candidates[0].node:
         return candidates
     hold = holds[0]
@@ -222,7 +222,7 @@ def merge_hold(candidates: list[Candidate]) -> list[Candidate]:
             agent_keys.append(candidate)
     if agent_keys:
         agent = agent_keys[0]
-        state = agent.state if agent.status.is_held else Status.HELD
+        state = agent.state if agent.status.is_held else QueueStatus.HELD
         hold = hold._replace(state=state, lease=agent.lease)
     return [hold, *other_hosts]
 

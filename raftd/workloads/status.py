@@ -1,8 +1,8 @@
-"""`Status`: the status that a host publishes in the queue for a unit's lock.
+"""`QueueStatus`: the status that a host publishes in the queue for a unit's lock.
 
-The value of the host's key is an English sentence, which agents of all releases read. `Status.of`
-is the only code that interprets the sentence. The texts must never change, because an older agent
-treats every text that it does not know as a failure.
+The value of the host's key is an English sentence, which agents of all releases read.
+`QueueStatus.of` is the only code that interprets the sentence. The texts must never change, because
+an older agent treats every text that it does not know as a failure.
 """
 
 from __future__ import annotations
@@ -10,10 +10,10 @@ from __future__ import annotations
 from enum import StrEnum
 
 VETOED = "vetoed: "
-"""Follows `Status.CANNOT_START` if the host does not even try to start the set."""
+"""Follows `QueueStatus.CANNOT_START` if the host does not even try to start the set."""
 
 
-class Status(StrEnum):
+class QueueStatus(StrEnum):
     """Each value is the stored text. If it ends with a space, details follow it."""
 
     WAITS = "waits"
@@ -38,7 +38,7 @@ class Status(StrEnum):
     """Any other text describes how the set has just failed on the host."""
 
     @staticmethod
-    def of(text: str) -> Status:
+    def of(text: str) -> QueueStatus:
         """Parse the value of a key in the queue."""
         if text in _EXACT:
             return _EXACT[text]
@@ -46,33 +46,33 @@ class Status(StrEnum):
 
     @property
     def is_held(self) -> bool:
-        return self in {Status.HELD, Status.HELD_STOPPED, Status.HELD_SILENT}
+        return self in {QueueStatus.HELD, QueueStatus.HELD_STOPPED, QueueStatus.HELD_SILENT}
 
     @property
     def is_running(self) -> bool:
         """The host runs the set outside maintenance mode, whatever its health check reports."""
-        return self in {Status.RUNS, Status.AILING}
+        return self in {QueueStatus.RUNS, QueueStatus.AILING}
 
     @property
     def may_be_dequeued(self) -> bool:
         """Whether a waiting key may be deleted, because no hold and no other set relies on it."""
-        return not self.is_held and self is not Status.PART
+        return not self.is_held and self is not QueueStatus.PART
 
     @property
     def works(self) -> bool:
         """Whether the host runs this set, or could run it as far as is known."""
-        return self.is_held or self in {Status.RUNS, Status.WAITS, Status.BLOCKED}
+        return self.is_held or self in {QueueStatus.RUNS, QueueStatus.WAITS, QueueStatus.BLOCKED}
 
     @property
     def has_failed(self) -> bool:
-        return not self.works and self is not Status.PART
+        return not self.works and self is not QueueStatus.PART
 
 
-_EXACT = {each.value: each for each in Status}
+_EXACT = {each.value: each for each in QueueStatus}
 _PREFIXES = (
-    *((each.value, each) for each in Status if each.endswith(" ")),
+    *((each.value, each) for each in QueueStatus if each.endswith(" ")),
     # Older agents compare only the beginning of these texts, and all agents must agree.
-    (Status.WAITS.value, Status.BLOCKED),
-    (Status.HELD.value, Status.HELD),
-    ("", Status.FAILED),
+    (QueueStatus.WAITS.value, QueueStatus.BLOCKED),
+    (QueueStatus.HELD.value, QueueStatus.HELD),
+    ("", QueueStatus.FAILED),
 )

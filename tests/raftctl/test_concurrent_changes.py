@@ -12,7 +12,7 @@ from raftd.workloads import agents, preferences, services
 from raftd.workloads.keys import HOLDS, MOVES, MUTES, PREFERENCES, SERVICES, place_of, report_of
 from raftd.workloads.preferences import Preference
 from raftd.workloads.services import ASKED, RESUMING, SAVED, Hold, Move
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftctl.ha.units_cluster import poll_in_virtual_time
 from tests.support import canned
 from tests.support.key_store import KeyStore
@@ -27,8 +27,8 @@ def store(fake_node, monkeypatch):
     """app.service runs on node1, and node2 is its standby."""
     poll_in_virtual_time(monkeypatch)
     store = KeyStore(fake_node)
-    store.set(HOLDER, Status.RUNS)
-    store.set(STANDBY, Status.WAITS)
+    store.set(HOLDER, QueueStatus.RUNS)
+    store.set(STANDBY, QueueStatus.WAITS)
     return store
 
 
@@ -88,17 +88,17 @@ def test_resume_does_not_recreate_a_hold_that_has_just_ended(raftctl, store):
 
 def test_a_forced_resume_keeps_a_status_that_the_agent_has_just_published(raftctl, store):
     set_hold(store, Hold("node1", SAVED, lease=7))
-    store.set(HOLDER, Status.HELD)
-    store.before_transaction(lambda: store.set(HOLDER, Status.RUNS), number=2)
+    store.set(HOLDER, QueueStatus.HELD)
+    store.before_transaction(lambda: store.set(HOLDER, QueueStatus.RUNS), number=2)
     assert raftctl("units", "resume", "--force", "app").code == 0
-    assert store.get(HOLDER) == Status.RUNS
+    assert store.get(HOLDER) == QueueStatus.RUNS
 
 
 def test_reset_failed_keeps_a_status_that_the_agent_has_just_published(raftctl, store):
     store.set(STANDBY, "is broken: has failed")
-    store.before_transaction(lambda: store.set(STANDBY, Status.RUNS))
+    store.before_transaction(lambda: store.set(STANDBY, QueueStatus.RUNS))
     result = raftctl("units", "reset-failed", "app")
-    assert store.get(STANDBY) == Status.RUNS
+    assert store.get(STANDBY) == QueueStatus.RUNS
     assert result.text == "no failure of app.service was reset\n"
 
 
@@ -131,7 +131,7 @@ def test_an_eviction_keeps_the_record_of_a_standby_that_has_just_started(raftctl
 
     def take_over():
         store.set(HOLDER, None)
-        store.set(STANDBY, Status.RUNS)
+        store.set(STANDBY, QueueStatus.RUNS)
         store.set(RECORD, started)
         store.set(MOVE, None)
 
@@ -142,19 +142,19 @@ def test_an_eviction_keeps_the_record_of_a_standby_that_has_just_started(raftctl
 
 def test_the_standby_of_a_removed_member_leaves_the_queue(store):
     members_units.dequeue(Session(), "node2")
-    assert (store.get(HOLDER), store.get(STANDBY)) == (Status.RUNS, None)
+    assert (store.get(HOLDER), store.get(STANDBY)) == (QueueStatus.RUNS, None)
 
 
 def test_a_removed_member_keeps_a_lock_that_it_has_just_acquired(store):
     store.before_transaction(lambda: store.set(HOLDER, None))
     members_units.dequeue(Session(), "node2")
-    assert store.get(STANDBY) == Status.WAITS
+    assert store.get(STANDBY) == QueueStatus.WAITS
 
 
 def test_a_removed_member_stays_in_the_queue_of_a_service_in_maintenance_mode(store):
-    store.set(HOLDER, Status.HELD_SILENT)
+    store.set(HOLDER, QueueStatus.HELD_SILENT)
     members_units.dequeue(Session(), "node2")
-    assert store.get(STANDBY) == Status.WAITS
+    assert store.get(STANDBY) == QueueStatus.WAITS
 
 
 def test_an_expired_mute_is_not_deleted_if_it_has_just_been_renewed(raftctl, store, monkeypatch):

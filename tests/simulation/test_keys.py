@@ -61,7 +61,7 @@ def test_one_wrong_clock_invalidates_no_join_token(seed, unreachable):
         await trio.sleep(random.uniform(1, 15))
         stage.heal()
         await trio.sleep(1)
-        await stage.hand_over(wrong)
+        await stage.transfer_leadership(wrong)
         assert wrong.host.keys.keyring.next_key is None
         assert wrong.state.configuration.keys[wrong.name] == before
         answer = await stories_keys.ask(stage, token, first_key("n4").certificate)

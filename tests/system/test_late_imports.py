@@ -1,8 +1,10 @@
 """Rare code paths import no module. All other tests of real nodes check their own paths."""
 
+import os
 import signal
 import subprocess
 import sys
+import sysconfig
 
 from tests.support.daemons.cluster import Cluster
 from tests.support.paths import REPOSITORY
@@ -33,11 +35,14 @@ main.main(["replica", "shop"])
 
 
 def test_error_paths_of_a_node_and_of_a_replica_daemon_import_nothing(tmp_path):
+    with_libraries = os.environ | {"PYTHONPATH": sysconfig.get_path("purelib")}
     with Cluster(1) as cluster:
         (node,) = cluster.start()
         for socket in (node.socket, tmp_path / "none"):
             command = [sys.executable, "-Sc", REPLICA, tmp_path, socket]
-            said = subprocess.check_output(command, cwd=REPOSITORY, stderr=subprocess.STDOUT)
+            said = subprocess.check_output(
+                command, cwd=REPOSITORY, env=with_libraries, stderr=subprocess.STDOUT
+            )
             assert b"cannot run modprobe" in said
             assert b"Traceback" not in said, said.decode()
         for count, text in enumerate((b"\xff", b"[", b'lgo = 1\n"\\u0007" = 2'), 1):

@@ -28,7 +28,7 @@ from raftd.workloads import vetoes
 from raftd.workloads.condition import Service
 from raftd.workloads.keys import MOVES, place_of
 from raftd.workloads.services import Candidate, agent_of
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 MOVE_TIMEOUT_S = 30.0
 """How long to wait for the switchovers, unless --timeout is given."""
@@ -164,7 +164,7 @@ def _is_moving(cluster: Survey, unit: str, node: str) -> bool:
         return False
     if holder.node == node:
         return unit in cluster.moves
-    return holder.status is Status.WAITS  # The new holder has yet to start the service.
+    return holder.status is QueueStatus.WAITS  # The new holder has yet to start the service.
 
 
 def manual_steps(session: Session, node: str, units: Holders) -> list[str]:

@@ -25,7 +25,7 @@ from raftd.ha.cluster.survey import Survey
 from raftd.ha.reboot import turns
 from raftd.workloads.keys import DRAIN_REQUESTED, DRAINED
 from raftd.workloads.services import Candidate
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 _EXAMPLES = """
 raftctl drain           the local node, for example before an upgrade
@@ -226,7 +226,7 @@ def _is_moving(cluster: Survey, unit: str, holder: Candidate, drained: str) -> b
     """Return whether the switchover of `unit` away from the node `drained` is still in progress."""
     if holder.node == drained:
         return not cluster.stays(unit)
-    return holder.status is Status.WAITS  # The new holder has yet to start the service.
+    return holder.status is QueueStatus.WAITS  # The new holder has yet to start the service.
 
 
 @click.command(cls=Command, examples="raftctl undrain")

@@ -25,7 +25,7 @@ from raftd.workloads.finding_codes import Effect
 from raftd.workloads.jobs import is_overdue
 from raftd.workloads.keys import AGENTS, DISKS, SERVICES, report_of
 from raftd.workloads.services import Candidate, Move
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 _JOB_POLL_S = 1.0
 
@@ -100,7 +100,9 @@ def _examine(session: Session, node: str, had: Collection[str]) -> Verdict:
         own = {e.lease: reports.get(report_of(unit, e.lease), agents.Report()) for e in queue}
         if why := _why_not_elsewhere(node, Service(queue, own), status.responding):
             reasons.append(f"{unit} {why}")
-            is_moving |= bool(queue) and (queue[0].status is Status.WAITS or not found.stays(unit))
+            is_moving |= bool(queue) and (
+                queue[0].status is QueueStatus.WAITS or not found.stays(unit)
+            )
         if queue and (why or unit in had):
             holders.append((unit, queue[0]))
     if why := why_unsafe_to_stop(status, node):
@@ -148,8 +150,8 @@ def _why_not_elsewhere(node: str, service: Service, responding: Collection[str])
         return f"is in maintenance mode on {node}" if service.is_held else f"is still on {node}"
     if holder.node not in responding or service.is_left_over:
         return f"may be down, because its agent on {holder.node} does not respond"
-    if holder.status in {Status.WAITS, Status.RUNS}:
+    if holder.status in {QueueStatus.WAITS, QueueStatus.RUNS}:
         return None if service.says_it_runs else f"is starting or stopping on {holder.node}"
     # The set that contains a part is examined separately.
-    is_fine = holder.status in {Status.HELD, Status.PART}
+    is_fine = holder.status in {QueueStatus.HELD, QueueStatus.PART}
     return None if is_fine else f"on {holder.node} {holder.state}"

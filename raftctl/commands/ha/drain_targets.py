@@ -21,7 +21,7 @@ from raftd.workloads import preferences, services
 from raftd.workloads.condition import Service
 from raftd.workloads.keys import DRAINED, MOVES, PREFERENCES
 from raftd.workloads.services import Candidate
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 
 class Route(NamedTuple):
@@ -63,7 +63,7 @@ def choose(
         suitable = [each for each in standbys if each.node in ready and each.node not in faults]
         order = preferences.decode(orders.get(unit, "")).nodes
         best = services.choose(suitable, None, drained, order)
-        if best is not None and best.status is Status.WAITS and best.node not in drained:
+        if best is not None and best.status is QueueStatus.WAITS and best.node not in drained:
             targets[unit] = best.node
             continue
         doubtful += [(unit, standby) for standby in faults]

@@ -22,7 +22,7 @@ from raftd.ha.cluster.survey import Survey
 from raftd.workloads import agents, services, vetoes
 from raftd.workloads.keys import HOLDS, SERVICES, place_of
 from raftd.workloads.set_records import Needs
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 CONTACT_S = 4.0
 """How often a waiting command checks whether the holder has become unreachable."""
@@ -104,11 +104,11 @@ class Eviction:
         """Return whether an eligible standby would get the lock. A broken standby is not worth an
         attempt, because the set could not return to the unreachable holder."""
         holder, *standbys = cluster.units[unit]
-        if holder.status in {Status.STUCK, Status.PART}:
+        if holder.status in {QueueStatus.STUCK, QueueStatus.PART}:
             return False
         for standby in standbys:
             is_wanted = self._target in {None, standby.node} and standby.node not in cluster.drained
-            is_eligible = standby.status is Status.WAITS
+            is_eligible = standby.status is QueueStatus.WAITS
             if is_wanted and is_eligible and not contact.why_unconfirmed(standby.node):
                 return True
         return False

@@ -23,11 +23,11 @@ from raftd.ha.base import text
 from raftd.ha.cluster.survey import Survey
 from raftd.reports import ClusterStatus
 from raftd.workloads.services import Candidate
-from raftd.workloads.status import VETOED, Status
+from raftd.workloads.status import VETOED, QueueStatus
 
 _HEADS = (Column("UNIT"), Column("NODE"), Column("STATE"), Column("SINCE"), Column("NEXT"))
 _NO_AGENT = "no agent"
-_VETOED = f"{Status.CANNOT_START}{VETOED}see below"
+_VETOED = f"{QueueStatus.CANNOT_START}{VETOED}see below"
 _EXAMPLES = """
 raftctl units
 raftctl units add nginx --address 192.0.2.10/24
@@ -102,7 +102,7 @@ def _causes(status: ClusterStatus, code: str) -> dict[str, str]:
 def _hints(name: str, found: Survey, contact: Contact) -> Iterator[str]:
     holder = found.units[name][0]
     yield from contact.hints(name, holder.node)
-    if holder.status in {Status.AILING, Status.UNFIT}:
+    if holder.status in {QueueStatus.AILING, QueueStatus.UNFIT}:
         yield f"{name} on {holder.node}: {holder.state}; for the reason, run `raftctl doctor`"
     elif holder.is_vetoed:
         yield f"{name} on {holder.node} {holder.state}"
@@ -129,13 +129,13 @@ def _standby_advice(contact: Contact) -> str:
 
 
 def _standby_hints(name: str, standby: Candidate, contact: Contact) -> Iterator[str]:
-    if standby.status is Status.UNFIT:
-        yield f"{name} cannot move to {standby.node}: {Status.UNFIT}"
+    if standby.status is QueueStatus.UNFIT:
+        yield f"{name} cannot move to {standby.node}: {QueueStatus.UNFIT}"
     elif standby.has_failed:
         yield f"{name} on {standby.node} {standby.state}"
     elif reason := contact.why_unconfirmed(standby.node):
         yield f"{name} may be unable to move to {standby.node}, because {reason}"
-    if standby.status is Status.BROKEN:
+    if standby.status is QueueStatus.BROKEN:
         yield f"  After repairing it, run `raftctl units reset-failed {name} {standby.node}`"
 
 
@@ -159,7 +159,7 @@ def _row(name: str, found: Survey, contact: Contact) -> list[Cell]:
 
 def _is_confirmed(name: str, holder: Candidate, contact: Contact) -> bool:
     """Return whether the holder's state is current. It outlives the agent after a power cut."""
-    if holder.status is Status.RUNS and name in _causes(contact.status, "service-down"):
+    if holder.status is QueueStatus.RUNS and name in _causes(contact.status, "service-down"):
         return False
     return not contact.why_unconfirmed(holder.node)
 
@@ -173,7 +173,7 @@ def _next_cell(successor: Candidate | None, contact: Contact) -> Cell:
 
 
 def _state(holder: Candidate) -> str:
-    return "starts" if holder.status is Status.WAITS else holder.state
+    return "starts" if holder.status is QueueStatus.WAITS else holder.state
 
 
 def _as_json(name: str, cluster: Survey, contact: Contact) -> dict[str, Any]:

@@ -24,7 +24,7 @@ from raftd.reports import ClusterStatus
 from raftd.workloads.agents import Report
 from raftd.workloads.keys import DISKS
 from raftd.workloads.services import Candidate
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 _PAUSE_S = 10
 
@@ -186,7 +186,7 @@ def _plan(session: CommandSession, asked: Request, graph: Graph, disks: Sequence
 
 
 def _has_failed(own: Candidate) -> bool:
-    return own.status in {Status.FAILED, Status.BROKEN, Status.CANNOT_START}
+    return own.status in {QueueStatus.FAILED, QueueStatus.BROKEN, QueueStatus.CANNOT_START}
 
 
 def _pause(plan: Plan, stopped: Sequence[str], data: Sequence[str]) -> bool:

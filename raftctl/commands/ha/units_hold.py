@@ -27,7 +27,7 @@ from raftd.workloads import agents, services
 from raftd.workloads.keys import AGENTS, HOLDS, RESUMES, place_of
 from raftd.workloads.services import ASKED, RESUMING, SAVED, Hold
 from raftd.workloads.set_records import SetRecord
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 CONFIRM_S = 10.0
 """How long to wait for the holder's confirmation, unless --timeout is given."""
@@ -124,8 +124,8 @@ def _released_by(node: str, record: SetRecord) -> SetRecord:
 def _clear_held_status(session: CommandSession, name: str) -> None:
     """Replace the status of a dead agent, which would show the hold until its lease expires."""
     for each in survey.locks(session).get(name, ()):
-        if each.status in {Status.HELD, Status.HELD_STOPPED}:
-            put = Put(place_of(name, each.lease), Status.WAITS, lease=each.lease)
+        if each.status in {QueueStatus.HELD, QueueStatus.HELD_STOPPED}:
+            put = Put(place_of(name, each.lease), QueueStatus.WAITS, lease=each.lease)
             conditional.write_if_value(session, each.state, put)
 
 

@@ -18,7 +18,7 @@ from raftd.ha.cluster import node_calls, survey
 from raftd.ha.cluster.survey import Survey
 from raftd.ha.systemd.unit import service_for
 from raftd.workloads.keys import MOVES
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 _DOCTOR = "run `raftctl doctor` for advice"
 
@@ -87,9 +87,9 @@ def _check(session: CommandSession, found: Survey, name: str, node: str) -> None
         refuse(f"{node} cannot run {name}: {remedy}")
     if node in found.drained:
         raise Failure(f"{node} is drained: first run `raftctl undrain {node}`", ExitCode.REFUSED)
-    if candidate.status in {Status.CANNOT_START, Status.UNFIT, Status.PART}:
+    if candidate.status in {QueueStatus.CANNOT_START, QueueStatus.UNFIT, QueueStatus.PART}:
         raise Failure(f"{node} cannot run {name}: {candidate.state}", ExitCode.REFUSED)
-    if candidate.has_failed and candidate.status is not Status.BROKEN:
+    if candidate.has_failed and candidate.status is not QueueStatus.BROKEN:
         message = f"{name} {candidate.state} on {node} a moment ago: try again in a minute"
         raise Failure(message, ExitCode.REFUSED)
 
@@ -99,10 +99,10 @@ def _check_movable(found: Survey, name: str) -> None:
     if found.is_held(name):
         message = f"{name} is held on {holder.node}: first run `raftctl units resume {name}`"
         raise Failure(message, ExitCode.REFUSED)
-    if holder.status is Status.STUCK:
+    if holder.status is QueueStatus.STUCK:
         message = f"{holder.node} {holder.state}, so it keeps {name}: see its journal for details"
         raise Failure(message, ExitCode.REFUSED)
-    if holder.status is Status.PART:
+    if holder.status is QueueStatus.PART:
         raise Failure(
             f"{name} {holder.state} on {holder.node}: move that set instead", ExitCode.REFUSED
         )
@@ -139,8 +139,8 @@ def _wait(session: CommandSession, eviction: Eviction, name: str, before: str, n
             evict(found)
         if holder is None or name in found.moves:  # the new holder deletes the move request
             return None
-        if holder.node == node and holder.works and holder.status is not Status.BLOCKED:
-            return True if holder.status is Status.RUNS else None
+        if holder.node == node and holder.works and holder.status is not QueueStatus.BLOCKED:
+            return True if holder.status is QueueStatus.RUNS else None
         message = f"{node} does not run {name}: see `journalctl -u {service_for(name)}` there"
         if reason := eviction.fetch_contact().why_unconfirmed(node):
             message = f"{node} does not run {name}, and {reason}: {_DOCTOR}"

@@ -17,7 +17,7 @@ from raftd.ha.systemd.unit import disk_of, ip_of
 from raftd.reports import ClusterStatus
 from raftd.workloads import stored_json
 from raftd.workloads.services import Candidate
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 _MIN_STOP_S = 4.0
 _STEPS = {
@@ -107,7 +107,7 @@ def facts(
     if plan.settings.preflight:
         yield "Preflight", _describe_preflight(found["preflight"])
     for index, each in enumerate(found["hosts"]):
-        state = "starts" if index == 0 and each["state"] == Status.WAITS else each["state"]
+        state = "starts" if index == 0 and each["state"] == QueueStatus.WAITS else each["state"]
         yield "Standby" if index else "Holder", f"{each['node']}: {state}"
     for each in found["differences"]:
         yield "Differs", f"compared with the holder, this host {each}"
@@ -135,7 +135,7 @@ def about_preflight(failure: str | None) -> Iterator[str]:
 
 def about_hosts(plan: Plan, queue: Sequence[Candidate], status: ClusterStatus) -> Iterator[str]:
     node, check = status.node, plan.settings.check
-    excused = Status.UNFIT if check and (check.exclusive or not check.required) else None
+    excused = QueueStatus.UNFIT if check and (check.exclusive or not check.required) else None
     unable = {each.node for each in queue[1:] if not each.works and each.status is not excused}
     if status.restore_wait_ms:
         yield f"{plan.unit} cannot start until the wait after the restore or recovery has ended"
@@ -144,7 +144,7 @@ def about_hosts(plan: Plan, queue: Sequence[Candidate], status: ClusterStatus) -
         yield f"{plan.unit} has {lack} at present, so the loss of one host would stop it"
     if check and (warning := full_pgrep(check)):
         yield f"{plan.unit}: {warning}"
-    if any(each.node == node and each.status is Status.BROKEN for each in queue):
+    if any(each.node == node and each.status is QueueStatus.BROKEN for each in queue):
         yield f"after a repair, run `raftctl units reset-failed {quote(plan.unit)} {node}`"
     if status.failures_tolerated < 1:
         yield (
@@ -235,6 +235,6 @@ def next_step(plan: Plan, outcome: Mapping[str, Any], status: ClusterStatus) -> 
     name = ip_of(outcome["unit"]) or outcome["unit"].removesuffix(".service")
     is_ready = plan.changes and not outcome["differences"] and not _fails(outcome["preflight"])
     for standby in outcome["hosts"][1:]:
-        if is_ready and standby["state"] == Status.WAITS:
+        if is_ready and standby["state"] == QueueStatus.WAITS:
             return f"test a switchover with `raftctl units move {quote(name)} {standby['node']}`"
     return "verify the setup with `raftctl doctor`"

@@ -16,7 +16,7 @@ from raftd.ha.cluster import conditional, survey
 from raftd.ha.cluster.keys import below
 from raftd.workloads.keys import flaps_of, place_of
 from raftd.workloads.services import Candidate
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 _EXAMPLES = """
 raftctl units reset-failed nginx          on all hosts
@@ -44,7 +44,7 @@ def reset_failed(session: CommandSession, unit: str, member: str | None) -> None
     if not chosen:
         message = f"{member} has no agent for {name}: `raftctl units show {name}` lists the hosts"
         raise Failure(message, ExitCode.NOT_FOUND)
-    failed = [each for each in chosen if each.status in {Status.BROKEN, Status.FAILED}]
+    failed = [each for each in chosen if each.status in {QueueStatus.BROKEN, QueueStatus.FAILED}]
     nodes = [each.node for each in failed if _reset(session, name, each)]
     nodes += sorted(_forget_flaps(session, name, member).difference(nodes))
     if session.json:
@@ -67,5 +67,5 @@ def _reset(session: CommandSession, unit: str, host: Candidate) -> bool:
     """Overwrite the host's queue entry, and return whether it was still unchanged.
 
     The host's agent treats the new value as an instruction to reset its failures."""
-    put = Put(place_of(unit, host.lease), Status.WAITS, lease=host.lease)
+    put = Put(place_of(unit, host.lease), QueueStatus.WAITS, lease=host.lease)
     return conditional.write_if_value(session, host.state, put)

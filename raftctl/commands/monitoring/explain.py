@@ -18,7 +18,7 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.base.formats import duration, moment
 from raftd.ha.cluster import survey
 from raftd.workloads.agents import CHECK_PENDING
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 _EXAMPLES = """
 raftctl explain           the last leader change
@@ -166,5 +166,5 @@ def _downtime(outage: dict[str, Any]) -> str:
 
 
 def _state(host: dict[str, str]) -> str:
-    is_pending = host["state"] == Status.UNFIT and host["check"] == CHECK_PENDING
+    is_pending = host["state"] == QueueStatus.UNFIT and host["check"] == CHECK_PENDING
     return "its check has no result yet" if is_pending else host["state"]

@@ -10,14 +10,14 @@ from raftctl.diagnosis.explain.moves import lease_of
 from raftd.quantities import duration_s
 from raftd.workloads import agents, services
 from raftd.workloads.keys import BOOTS, SERVICES, UNITS
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 
 class AgentKeys(NamedTuple):
     """The contents of one agent's queue key and report key, which share a lease."""
 
     node: str
-    status: Status = Status.WAITS
+    status: QueueStatus = QueueStatus.WAITS
     phase: str = ""
     check: str = ""
     passed_ms: int | None = None
@@ -34,20 +34,22 @@ class AgentKeys(NamedTuple):
 
     @property
     def fails_check(self) -> bool:
-        return self.status is Status.AILING or self.check == agents.CHECK_FAILS
+        return self.status is QueueStatus.AILING or self.check == agents.CHECK_FAILS
 
     @property
     def awaits_check(self) -> bool:
         """Whether the set is starting or running, and has a health check that does not pass."""
         has_not_passed = self.check in {agents.CHECK_PENDING, agents.CHECK_FAILS}
-        return self.status is Status.AILING or (self.phase == agents.STARTING and has_not_passed)
+        return self.status is QueueStatus.AILING or (
+            self.phase == agents.STARTING and has_not_passed
+        )
 
     @property
     def serves(self) -> bool:
         """Whether the set is in service on this agent's host.
 
         The status stays RUNS during a restart and a stop. Agents of raftd 0.2 report no phase."""
-        is_up = self.status.is_running or self.status is Status.HELD
+        is_up = self.status.is_running or self.status is QueueStatus.HELD
         is_changing = self.phase in {agents.RESTARTING, agents.STOPPING}
         return is_up and not is_changing and not self.fails_check and not self.is_left_over
 
@@ -64,7 +66,7 @@ def apply_change(event: KeyChange, known: dict[str, AgentKeys]) -> None:
     elif event.is_deletion:
         known.pop(lease, None)
     elif key.startswith(UNITS):
-        status = Status.of(event.text)
+        status = QueueStatus.of(event.text)
         if lease not in known:
             _apply_new_agent(agent.node, status, known)
         known[lease] = agent._replace(status=status)
@@ -93,8 +95,8 @@ def _apply_boot(node: str, boot: str, known: dict[str, AgentKeys]) -> None:
             known[lease] = agent._replace(is_left_over=True)
 
 
-def _apply_new_agent(node: str, status: Status, known: dict[str, AgentKeys]) -> None:
-    if status.is_held or status is Status.PART:
+def _apply_new_agent(node: str, status: QueueStatus, known: dict[str, AgentKeys]) -> None:
+    if status.is_held or status is QueueStatus.PART:
         return  # A hold and another set's claim have leases of their own.
     for lease, agent in known.items():
         if agent.node == node and agent.status.is_running:

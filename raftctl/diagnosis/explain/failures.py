@@ -15,7 +15,7 @@ from raftctl.diagnosis.explain.moves import SEARCHED
 from raftd.ha.cluster.session import Session
 from raftd.workloads import agents
 from raftd.workloads.keys import AGENTS, UNITS
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 
 class Failures(NamedTuple):
@@ -36,15 +36,15 @@ def failures(session: Session, unit: str, since: int) -> Failures:
     unclear = set()
     repaired = set()
     for node, state in _writes(session, f"{UNITS}{unit}/", since):
-        status, report = Status.of(state), reports.get(node, agents.Report())
+        status, report = QueueStatus.of(state), reports.get(node, agents.Report())
         if status.works:
             repaired.add(node)
-        if status is Status.CANNOT_START and node in repaired:
+        if status is QueueStatus.CANNOT_START and node in repaired:
             continue  # A standby's obstacle that has disappeared needs no attention.
-        if status is Status.UNFIT and (report.check != agents.CHECK_FAILS or report.exclusive):
+        if status is QueueStatus.UNFIT and (report.check != agents.CHECK_FAILS or report.exclusive):
             if not report.check:
                 unclear.add(node)
-        elif status in {Status.UNFIT, Status.AILING} and report.check_failure:
+        elif status in {QueueStatus.UNFIT, QueueStatus.AILING} and report.check_failure:
             last.setdefault(node, f"{state} ({report.check_failure})")
         elif status.has_failed:
             last.setdefault(node, state)

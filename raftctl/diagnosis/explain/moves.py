@@ -11,7 +11,7 @@ from raftctl.diagnosis.explain.outage import LEASE_EXPIRED, Outage
 from raftd.ha.cluster.session import Session
 from raftd.workloads import services
 from raftd.workloads.keys import SERVICES, UNITS
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 _ALL = 1 << 62
 SILENT = f"it {LEASE_EXPIRED}"
@@ -114,7 +114,7 @@ def has_expired(changes: Iterable[KeyChange], node: str, since: int, until: int 
             continue
         if event.is_deletion:
             ends[event.key] = event
-        elif event.node == node and Status.of(event.text).is_running:
+        elif event.node == node and QueueStatus.of(event.text).is_running:
             end = ends.get(event.key)
             return end is not None and end.revision > since and is_expiry(end, node)
     return False

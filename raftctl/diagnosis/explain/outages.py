@@ -25,7 +25,7 @@ from raftd.ha.agent.holder import STEADY_S
 from raftd.ha.cluster.session import Session
 from raftd.workloads import agents, clocks
 from raftd.workloads.keys import AGENTS, BOOTS, SERVICES, UNITS
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 SEARCHED = 20_000
 """The maximum number of changes that are searched in a unit's queue, and again in its reports."""
@@ -209,4 +209,4 @@ def _was_steady(before: AgentKeys, after: AgentKeys) -> bool:
 def _is_unobserved(known: dict[str, AgentKeys]) -> bool:
     """Return whether the set is in maintenance mode without an agent to report on it."""
     statuses = {each.status for each in known.values()}
-    return Status.HELD_SILENT in statuses and Status.HELD_STOPPED not in statuses
+    return QueueStatus.HELD_SILENT in statuses and QueueStatus.HELD_STOPPED not in statuses

@@ -15,7 +15,7 @@ from raftd.node.admin.members import checked
 from raftd.node.node import Node
 from raftd.raft.changes import (
     AddMember,
-    Change,
+    MembershipChange,
     RemoveMember,
     ReplaceMember,
     RevokeCertificates,
@@ -34,7 +34,13 @@ class Members:
         self._node = node
 
     async def change(
-        self, change: Change, *, dry_run: bool, force: bool, caller: Caller, timeout: float
+        self,
+        change: MembershipChange,
+        *,
+        dry_run: bool,
+        force: bool,
+        caller: Caller,
+        timeout: float,
     ) -> tuple[ChangeReport, str | None]:
         """Change the membership. Returns the report, and the configuration file of a new member."""
         check(caller, Action.ADMINISTER)
@@ -60,7 +66,7 @@ class Members:
         warnings = (*report.warnings, *await self._about_encryption(change, name, report))
         return msgspec.structs.replace(report, warnings=warnings), file
 
-    def _expanded(self, change: Change) -> Change:
+    def _expanded(self, change: MembershipChange) -> MembershipChange:
         """Return the change with a URL instead of HOST or HOST:PORT. Raises InvalidSetting."""
         if not isinstance(change, SetAddress) or "://" in change.address:
             return change
@@ -79,7 +85,9 @@ class Members:
             raise Refused(report.refused or "nothing was changed")
         return report.index
 
-    async def _about_encryption(self, change: Change, name: str, report: ChangeReport) -> list[str]:
+    async def _about_encryption(
+        self, change: MembershipChange, name: str, report: ChangeReport
+    ) -> list[str]:
         """Return warnings for a cluster in which all others use encryption: about a new address
         without it, and about the certificate of a member that leaves."""
         own = _new_address(change)
@@ -108,7 +116,7 @@ class Members:
         return warnings
 
 
-def _new_address(change: Change) -> Address | None:
+def _new_address(change: MembershipChange) -> Address | None:
     """Return the address that the change gives to a member, if any."""
     match change:
         case AddMember() | ReplaceMember() | SetAddress():

@@ -129,7 +129,7 @@ class WorkloadReader:
         service = Service(queue, own, boot=later_boot, flaps=self._flaps.get(unit, ()))
         if own and not service.says_it_runs:
             changes = [
-                agents.Change(_text(each.key), each.time_ms, agents.decode(each.value or b""))
+                agents.ReportChange(_text(each.key), each.time_ms, agents.decode(each.value or b""))
                 for each in await self._history(f"{keys.AGENTS}{unit}/", _CHANGES, prefix=True)
             ]
             service = service._replace(changes=changes)

@@ -14,7 +14,7 @@ from raftd.workloads import agents
 from raftd.workloads.agents import CLAIMING, FENCE_MISSING
 from raftd.workloads.condition import Condition
 from raftd.workloads.services import FLAP_COUNT, FLAP_WINDOW_S, Candidate
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 
 def findings(facts: ServiceFacts) -> Iterator[Finding]:
@@ -111,8 +111,8 @@ def _slow(facts: ServiceFacts) -> Finding:
 def _ailing(facts: ServiceFacts) -> Finding:
     holder = facts.holder
     command = _show_journal(facts, holder)
-    is_stuck = not any(standby.status is Status.WAITS for standby in facts.standbys)
-    is_failing_check = holder.status is Status.AILING
+    is_stuck = not any(standby.status is QueueStatus.WAITS for standby in facts.standbys)
+    is_failing_check = holder.status is QueueStatus.AILING
     if not is_failing_check:
         holder = holder._replace(state=facts.holder_report.failure)
     cause = f"the service is unhealthy; {_describe_states(facts, [holder])}"
@@ -215,7 +215,7 @@ def _no_standby(facts: ServiceFacts, faulty: list[Candidate]) -> Finding:
 def _describe_faults(facts: ServiceFacts, faulty: list[Candidate]) -> str:
     """Say what is wrong with the standbys, and how to make them eligible."""
     text = f"{_describe_states(facts, faulty)}; fix the problem there"
-    if any(standby.status is Status.BROKEN for standby in faulty):
+    if any(standby.status is QueueStatus.BROKEN for standby in faulty):
         text += f", then run `raftctl units reset-failed {facts.quoted_unit}`"
         text += _grace_advice(facts, faulty)
     return text
@@ -227,9 +227,9 @@ def _describe_states(facts: ServiceFacts, candidates: Iterable[Candidate]) -> st
     for candidate in candidates:
         report = facts.service.report(candidate)
         state = candidate.state
-        if candidate.status is Status.UNFIT and report.check == agents.CHECK_PENDING:
+        if candidate.status is QueueStatus.UNFIT and report.check == agents.CHECK_PENDING:
             state = "its check has no result yet"
-        elif candidate.status in {Status.UNFIT, Status.AILING} and report.check_failure:
+        elif candidate.status in {QueueStatus.UNFIT, QueueStatus.AILING} and report.check_failure:
             state += f" ({report.check_failure})"
         states.append(f"on {candidate.node}: {state}")
     return "; ".join(states)
@@ -271,7 +271,7 @@ def _show_failure(facts: ServiceFacts, candidate: Candidate) -> str:
 def _show_journal(facts: ServiceFacts, candidate: Candidate) -> str:
     """Return the command that shows the set's journal. The agent logs a check's output."""
     has_check = facts.service.report(candidate).values.get("check", "none") != "none"
-    if has_check or candidate.status in {Status.UNFIT, Status.AILING}:
+    if has_check or candidate.status in {QueueStatus.UNFIT, QueueStatus.AILING}:
         return f"{_show_agent_journal(facts)} -u {facts.quoted_unit}"
     return f"journalctl -e -u {facts.quoted_unit}"
 

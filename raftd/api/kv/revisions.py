@@ -14,7 +14,7 @@ from raftd.state_machine.kv.packing import Packed
 from raftd.state_machine.kv.queries import Event, Followed
 
 
-class Change(msgspec.Struct, frozen=True):
+class WatchUpdate(msgspec.Struct, frozen=True):
     """All changes to the watched keys in one revision. Without `events`, it is a progress
     notification: there were no further changes up to that revision."""
 
@@ -22,7 +22,7 @@ class Change(msgspec.Struct, frozen=True):
     events: tuple[Event, ...] | Packed = ()
 
 
-Encode = Callable[[Change], Any]
+Encode = Callable[[WatchUpdate], Any]
 """Encodes a change for a protocol. Watchers that pass the same function share its results."""
 
 
@@ -31,20 +31,20 @@ class Encoded(msgspec.Struct, frozen=True, weakref=True):
     data: Any
 
 
-def unchanged(change: Change) -> Change:
+def unchanged(change: WatchUpdate) -> WatchUpdate:
     return change
 
 
-def changes_of(events: Iterable[Event]) -> list[Change]:
+def changes_of(events: Iterable[Event]) -> list[WatchUpdate]:
     by_revision = groupby(events, attrgetter("revision"))
-    return [Change(revision, tuple(each)) for revision, each in by_revision]
+    return [WatchUpdate(revision, tuple(each)) for revision, each in by_revision]
 
 
-def changes_in(found: Followed) -> list[Change]:
+def changes_in(found: Followed) -> list[WatchUpdate]:
     if found.rest is None:
         return changes_of(found.events)
     found.rest.prepend(found.events)
-    return [Change(found.events[0].revision, found.rest)]
+    return [WatchUpdate(found.events[0].revision, found.rest)]
 
 
 class Revisions:
@@ -53,7 +53,7 @@ class Revisions:
     def __init__(self) -> None:
         self._known: WeakValueDictionary[object, Encoded] = WeakValueDictionary()
 
-    def encoded(self, change: Change, encode: Encode) -> Encoded:
+    def encoded(self, change: WatchUpdate, encode: Encode) -> Encoded:
         """Return the encoded change, from the cache if possible.
 
         A watcher sees a contiguous run of the revision's sorted keys, with or without those under

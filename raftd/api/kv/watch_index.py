@@ -12,7 +12,7 @@ from itertools import accumulate
 from operator import itemgetter
 from typing import Any, Generic, Protocol, TypeVar
 
-from raftd.api.kv.revisions import Change, Encode, changes_of
+from raftd.api.kv.revisions import Encode, WatchUpdate, changes_of
 from raftd.scheduler.time_slice import TimeSlice
 from raftd.state_machine.kv import intervals
 from raftd.state_machine.kv.history import MAX_FOLLOWED_BYTES, size_of
@@ -122,7 +122,9 @@ class WatchIndex(Generic[W]):
         return slices
 
 
-def _send(changes: list[Change], watches: Iterable[Watcher], most: int, time: TimeSlice) -> int:
+def _send(
+    changes: list[WatchUpdate], watches: Iterable[Watcher], most: int, time: TimeSlice
+) -> int:
     """Offer the changes to at most `most` watchers, and return to how many. Wake the others."""
     first = changes[0].revision
     last = changes[-1].revision

@@ -32,7 +32,7 @@ from raftd.api.base.access import (
 from raftd.api.base.limits import within
 from raftd.api.kv.endpoints import check_member
 from raftd.api.kv.recent_puts import keys_put
-from raftd.api.kv.revisions import Change, Encode, Encoded, Revisions, changes_in, unchanged
+from raftd.api.kv.revisions import Encode, Encoded, Revisions, WatchUpdate, changes_in, unchanged
 from raftd.api.kv.store import decode_answer
 from raftd.api.kv.watch_index import MAX_PASSED_BYTES, Watched, WatchIndex
 from raftd.errors import CallFailed, Code, Refused, Trimmed
@@ -97,8 +97,8 @@ class Watches:
     ) -> Watch:
         """Watch a key or a prefix, starting after the revision `after`, or from now on.
 
-        The watcher receives each `Change` as encoded by `encode`. While `next` waits, changes go
-        directly to `send_now` instead, unless that returns False."""
+        The watcher receives each `WatchUpdate` as encoded by `encode`. While `next` waits, changes
+        go directly to `send_now` instead, unless that returns False."""
         check(caller, Action.READ, key, prefix=prefix)
         within("after", after, 0)
         position = self._node.applied_index if after is None else after
@@ -341,7 +341,9 @@ class Watch:
             # Nobody has woken this one, so there was no change for it up to there.
             self._position = max(self._position, self._watches.seen)
             if self._position > self._delivered:
-                self._changes.append(Encoded(self._position, self.encode(Change(self._position))))
+                self._changes.append(
+                    Encoded(self._position, self.encode(WatchUpdate(self._position)))
+                )
         return self._take()
 
     def next_if(self, is_wanted: Callable[[Any], bool]) -> Any:

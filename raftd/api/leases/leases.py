@@ -33,7 +33,7 @@ from raftd.api.leases import renewer, ttls, waiters
 from raftd.api.leases.lease_finder import LeaseFinder
 from raftd.api.leases.renewal import Renewal
 from raftd.api.leases.session_files import SessionFiles
-from raftd.api.leases.sessions import LeaseValidity, Session
+from raftd.api.leases.sessions import LeaseValidity, ServedSession
 from raftd.errors import Busy, CallFailed, Code, Invalid, LeaseLost, Refused
 from raftd.node.node import Node
 from raftd.node.requests.lease_times import GRACE, LONG_TTL_MS, margin, tick
@@ -241,7 +241,7 @@ class Leases:
         has_left: Callable[[], bool] = lambda: True,
         keep: bool = False,
         with_file: bool = False,
-    ) -> AsyncIterator[Session]:
+    ) -> AsyncIterator[ServedSession]:
         """Keep a new lease, or the lease `resume`, alive until the context exits.
 
         On exit, the lease is revoked only if `has_left()` reports that the client has disconnected.
@@ -297,7 +297,7 @@ class Leases:
             self._node.core.scheduler.in_task(self._read_times, session)
             self._node.core.scheduler.in_task(self._keep_while_file_locked, session, DAEMON)
 
-    async def _read_times(self, session: Session) -> None:
+    async def _read_times(self, session: ServedSession) -> None:
         while self._renewer.sessions.get(session.id) is session:
             with suppress(CallFailed):
                 for lease in await self._finder.look_up([session.id], renewer.ANSWER_TIMEOUT):
@@ -305,7 +305,7 @@ class Leases:
                 return
             await trio.sleep(FILE_INTERVAL)
 
-    async def _keep_while_file_locked(self, session: Session, caller: Caller) -> None:
+    async def _keep_while_file_locked(self, session: ServedSession, caller: Caller) -> None:
         """Keep the session of a disconnected client alive while any process has its file locked."""
         while (current := self._renewer.sessions.get(session.id)) is session:
             is_locked = await self._on_disk(self.files.is_locked, session.id)
@@ -330,7 +330,7 @@ class Leases:
             raise Refused(f"lease {lease} belongs to a session on {found.node}: resume it there")
         if found.closed:
             raise LeaseLost(lease, found.closed)
-        session = Session(LeaseValidity(lease, found.ttl_ms, 0))
+        session = ServedSession(LeaseValidity(lease, found.ttl_ms, 0))
         may_be_stuck = waiters.may_be_stuck(self._node, session)
         if may_be_stuck and await waiters.stuck_waiters(self._node, [session]):
             raise Busy(self._node.lag.reason)

@@ -11,7 +11,7 @@ import trio
 
 from raftd.api.base.access import DAEMON
 from raftd.api.kv.watches import RETRY_INTERVAL, Watches
-from raftd.api.leases.sessions import Place, Session
+from raftd.api.leases.sessions import Place, ServedSession
 from raftd.errors import CallFailed
 from raftd.state_machine.kv.queries import Queue, Queued
 
@@ -38,13 +38,13 @@ class LockQueue:
         self._lock = lock
         self._watches = watches
         self._scope = trio.CancelScope()
-        self.sessions: dict[Session, tuple[int, int]] = {}
+        self.sessions: dict[ServedSession, tuple[int, int]] = {}
         """For each session, its token and the number of holders that it allows."""
         self._applied_index = 0
         self._positions: dict[int, _Position] = {}
         """The position of each lease, as of `_applied_index`."""
 
-    def add(self, session: Session, token: int, holders: int) -> None:
+    def add(self, session: ServedSession, token: int, holders: int) -> None:
         self.sessions[session] = token, holders
         self._notify(session, token, holders)
 
@@ -76,7 +76,7 @@ class LockQueue:
             while not (await watch.next()).events:
                 pass
 
-    def _notify(self, session: Session, token: int, holders: int) -> None:
+    def _notify(self, session: ServedSession, token: int, holders: int) -> None:
         """Tell a session its place, or that it has lost its place."""
         position = self._positions.get(session.id, _NOT_QUEUED)
         allowed = position.allowed_holders

@@ -27,7 +27,7 @@ from raftd.api.base.limits import within
 from raftd.api.kv.store import Store, decode_answer
 from raftd.api.kv.watches import Watches
 from raftd.api.leases.lock_queue import LockQueue
-from raftd.api.leases.sessions import Session
+from raftd.api.leases.sessions import ServedSession
 from raftd.errors import Busy, CallFailed, NoQuorum, OutcomeUnknown
 from raftd.node.node import Node
 from raftd.state_machine.kv import queries
@@ -37,7 +37,7 @@ from raftd.state_machine.kv.queries import Claim, Claims
 from raftd.state_machine.kv.transactions import MAX_KEY_BYTES
 from raftd.wire.client_messages import HandoverResult
 from raftd.workloads.keys import UNITS
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 MAX_NAME_BYTES = MAX_KEY_BYTES - 17
 """Leaves room in the key for a slash and the lease ID."""
@@ -53,7 +53,7 @@ class Locks:
         self._store = store
         self._watches = watches
         self._queues: dict[bytes, LockQueue] = {}
-        self._agents: set[Session] = set()
+        self._agents: set[ServedSession] = set()
         """The sessions of the agents that are connected or reloading."""
 
     def check(self, lock: bytes, holders: int | None, *, caller: Caller) -> None:
@@ -71,7 +71,13 @@ class Locks:
 
     @contextmanager
     def queue(
-        self, lock: bytes, session: Session, process: bytes, *, caller: Caller, holders: int = 1
+        self,
+        lock: bytes,
+        session: ServedSession,
+        process: bytes,
+        *,
+        caller: Caller,
+        holders: int = 1,
     ) -> Iterator[None]:
         """Queue for the lock, and keep `session.place` up to date until the context exits.
 
@@ -103,7 +109,7 @@ class Locks:
             if session in self._agents:
                 self._node.core.scheduler.in_task(self._forget_agent, lock, session)
 
-    async def _forget_agent(self, lock: bytes, session: Session) -> None:
+    async def _forget_agent(self, lock: bytes, session: ServedSession) -> None:
         await trio.sleep(session.grace)
         self._agents.discard(session)
         await self._dequeue(lock, RESUME_TIMEOUT)
@@ -186,7 +192,7 @@ class Locks:
         _check_handover(unit, lease, caller)
         return await self._node.handovers.release(unit, lease, reason[:MAX_REASON], timeout)
 
-    async def _join(self, lock: bytes, session: Session, value: bytes, caller: Caller) -> int:
+    async def _join(self, lock: bytes, session: ServedSession, value: bytes, caller: Caller) -> int:
         """Put the session's key, unless it exists. Returns the revision that created it."""
         key = key_of(lock, session.id)
         is_absent = Compare(key, "created", "=", 0)
@@ -204,7 +210,7 @@ class Locks:
                 existing = outcome.results[0].items[0]
                 return existing.created
 
-    async def _follow(self, lock: bytes, session: Session, token: int, holders: int) -> None:
+    async def _follow(self, lock: bytes, session: ServedSession, token: int, holders: int) -> None:
         """Tell the session its place, until this is cancelled."""
         queue = self._queues.get(lock)
         if queue is None:
@@ -225,5 +231,5 @@ def _check_handover(unit: str, lease: int, caller: Caller) -> None:
     within("lease", lease)
 
 
-def _status(claim: Claim) -> Status:
-    return Status.of(claim.process.decode(errors="replace"))
+def _status(claim: Claim) -> QueueStatus:
+    return QueueStatus.of(claim.process.decode(errors="replace"))

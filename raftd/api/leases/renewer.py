@@ -15,7 +15,7 @@ from functools import partial
 import trio
 
 from raftd.api.leases import waiters
-from raftd.api.leases.sessions import LeaseValidity, Session
+from raftd.api.leases.sessions import LeaseValidity, ServedSession
 from raftd.errors import CallFailed
 from raftd.node.node import Node
 from raftd.node.requests.lease_times import GRACE, tick
@@ -41,7 +41,7 @@ class SessionRenewer:
     def __init__(self, node: Node, boot_clock: Callable[[], float]) -> None:
         self._node = node
         self.boot_clock = boot_clock
-        self.sessions: dict[int, Session] = {}
+        self.sessions: dict[int, ServedSession] = {}
         self._is_running = False
         self._pause = trio.CancelScope()
         """Cancelled to make `run` check the sessions again immediately."""
@@ -49,16 +49,16 @@ class SessionRenewer:
         """Until this trio time, each renewal of direct leases requests the grace period."""
         node.renewals.on_announced.append(self._prepare_for_pause)
 
-    def begin(self, held: LeaseValidity) -> Session:
+    def begin(self, held: LeaseValidity) -> ServedSession:
         self.lose(held.id, "it was resumed on another connection")
-        session = self.sessions[held.id] = Session(held)
+        session = self.sessions[held.id] = ServedSession(held)
         self._pause.deadline = min(self._pause.deadline, _deadline(tick(held.ttl_ms)))
         if not self._is_running:
             self._is_running = True
             self._node.core.scheduler.in_task(self.run)
         return session
 
-    def adjust(self, session: Session, lease: Lease) -> None:
+    def adjust(self, session: ServedSession, lease: Lease) -> None:
         """Set the TTL and renewal path of a session inherited from an earlier daemon process."""
         session.held = LeaseValidity(lease.id, lease.ttl_ms, 0, lease.direct)
         self._check_now()
@@ -79,7 +79,7 @@ class SessionRenewer:
         self._graced_until = max(self._graced_until, trio.current_time() + LAST_TIMEOUT)
         await self._keep_now([each for each in self.sessions.values() if each.is_direct])
 
-    async def _keep_now(self, sessions: Sequence[Session]) -> None:
+    async def _keep_now(self, sessions: Sequence[ServedSession]) -> None:
         with trio.move_on_after(LAST_TIMEOUT):
             async with trio.open_nursery() as nursery:
                 for keep_alive in self._plan(sessions):
@@ -102,7 +102,7 @@ class SessionRenewer:
         left = (each.until_ms / 1000 - now for each in self.sessions.values() if each.is_direct)
         return min((each for each in left if each > 0), default=0)
 
-    def _due(self, interval: float) -> list[Session]:
+    def _due(self, interval: float) -> list[ServedSession]:
         """Return the sessions to renew now. Direct leases that would be due at the next check join
         a renewal that is sent anyway, so ten addresses cost no more messages than one."""
         now_ms = self.boot_clock() * 1000
@@ -117,17 +117,17 @@ class SessionRenewer:
                 due.append(session)
         return due
 
-    def _plan(self, due: Sequence[Session]) -> Iterator[Callable[[], Awaitable[None]]]:
+    def _plan(self, due: Sequence[ServedSession]) -> Iterator[Callable[[], Awaitable[None]]]:
         """Yield the tasks that renew these sessions. They are grouped so that a lock holder never
         waits for the check of sessions that may be stuck waiters."""
-        groups: dict[tuple[bool, bool], list[Session]] = {}
+        groups: dict[tuple[bool, bool], list[ServedSession]] = {}
         for session in due:
             key = session.is_direct, waiters.may_be_stuck(self._node, session)
             groups.setdefault(key, []).append(session)
         for (_, may_be_stuck), group in groups.items():
             yield partial(self._keep_unless_waiting if may_be_stuck else self._keep_alive, group)
 
-    async def _keep_unless_waiting(self, sessions: Sequence[Session]) -> None:
+    async def _keep_unless_waiting(self, sessions: Sequence[ServedSession]) -> None:
         waiting = await waiters.stuck_waiters(self._node, sessions)
         await self._keep_alive([each for each in sessions if each.id not in waiting])
 
@@ -137,7 +137,7 @@ class SessionRenewer:
         while state.leader is None or state.current_term == known:
             await self._node.core.roles_changed.park()
 
-    async def _keep_alive(self, sessions: Sequence[Session]) -> None:
+    async def _keep_alive(self, sessions: Sequence[ServedSession]) -> None:
         """Renew these sessions, which are all direct or all not, and tell them the result."""
         if not sessions:
             return

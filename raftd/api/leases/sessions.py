@@ -1,4 +1,4 @@
-"""`Session`: the state of a lease that the node reports to its connected holder.
+"""`ServedSession`: the state of a lease that the node reports to its connected holder.
 
 `renewer` keeps sessions alive, and `locks` says which of them hold a lock.
 """
@@ -49,7 +49,7 @@ class Place(msgspec.Struct, frozen=True):
     token: int
 
 
-class Session:
+class ServedSession:
     """A lease that this node renews. `held` says until when the client may rely on it, and `place`
     whether the client holds the lock that it has requested. `next` waits for a change to either."""
 

@@ -25,7 +25,7 @@ from raftd.raft.state import Role
 from raftd.reports import ClusterStatus, Metric
 from raftd.state_machine.kv import commands, queries
 from raftd.workloads.condition import Condition
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 ROLES = (*(role.value for role in Role), "learner", "removed")
 
@@ -129,7 +129,7 @@ def _add_workloads(
         is_running = condition in {Condition.RUNS, Condition.AILING}
         for holder in service.candidates[:1]:
             samples.add("unit_holder", 1, unit=unit, member=holder.node)
-            is_running |= condition is Condition.HELD and holder.status is Status.HELD
+            is_running |= condition is Condition.HELD and holder.status is QueueStatus.HELD
         waiting = {each.node for each in service.standbys if each.works}
         samples.add("unit_running", is_running, unit=unit)
         samples.add("unit_standbys", len(waiting), unit=unit)

@@ -44,7 +44,7 @@ from raftd.ha.systemd.mounts import mount_point
 from raftd.workloads.agents import Report
 from raftd.workloads.fact_codes import AgentFact, Code
 from raftd.workloads.services import FAILED_CHECK
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 POLL_S = 1.0
 """How often the agent polls for changes that administrators have made."""
@@ -128,10 +128,10 @@ class Agent:
         """The status that this host publishes in the queue, unless `HolderStates` sets it."""
         check = self.standby_check
         if self.tenure.may_be_running and self.runner.root.is_active:
-            return Status.AILING if check is not None and check.failure else Status.RUNS
+            return QueueStatus.AILING if check is not None and check.failure else QueueStatus.RUNS
         veto = self.blockers.veto
         if check is not None and (check.failure or not check.has_passed) and not veto:
-            return Status.UNFIT
+            return QueueStatus.UNFIT
         return self.eligibility.status(self.host.now(), self.blockers.found, veto)
 
     @property
@@ -179,7 +179,7 @@ class Agent:
             return False
         # Just after a reload, the previous process has published what this one has inherited.
         published = place.state or self.queue_status
-        if Status.of(published) not in {Status.BROKEN, Status.FAILED}:
+        if QueueStatus.of(published) not in {QueueStatus.BROKEN, QueueStatus.FAILED}:
             return False
         try:
             # A stale read may lack this agent's own last write, so the reset is confirmed.
@@ -190,7 +190,7 @@ class Agent:
             return False
         self.host.log("an administrator reset the failure state of this host")
         self.set_eligibility(Eligibility())
-        place.set_state(Status.WAITS)
+        place.set_state(QueueStatus.WAITS)
         return True
 
     def publish_status(self, queue_status: str) -> None:
@@ -470,7 +470,7 @@ class Agent:
 
     def _report_stuck(self, units: Iterable[str], wait: Wait) -> None:
         descriptions = [self._describe_with_users(unit, wait) for unit in units]
-        queue_status = Status.STUCK + " and ".join(descriptions)
+        queue_status = QueueStatus.STUCK + " and ".join(descriptions)
         self.host.report_status(queue_status)
         if not self.tenure.must_stop:
             self.publish_status(queue_status)

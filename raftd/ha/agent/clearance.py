@@ -14,7 +14,7 @@ from raftd.ha.systemd.unit import ADDRESS
 from raftd.ha.systemd.unit_set import disks_in, is_ip_lock, lock_names
 from raftd.workloads.agents import Report
 from raftd.workloads.services import Candidate
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 BLOCKED_S = 3.0
 """After this time, a host that cannot start looks for a standby that could run the set instead."""
@@ -64,7 +64,8 @@ class Clearance:
             is_running=agent.is_running,
             has_veto=bool(self._blockers.veto),
             lacks_fence=agent.fences and not self._tenure.margins.fences,
-            awaits_check=Status.of(agent.queue_status) is Status.UNFIT and not agent.is_last_resort,
+            awaits_check=QueueStatus.of(agent.queue_status) is QueueStatus.UNFIT
+            and not agent.is_last_resort,
             backs_off=agent.eligibility.is_backing_off(self._host.now()),
         )
         self._host.debug(decision.value, "decision")
@@ -152,7 +153,7 @@ class Clearance:
         if check is None or check.settings.required or self._tenure.may_be_running:
             return
         with suppress(CallFailed):
-            if has_standby(self._queue.candidates(), Status.UNFIT):
+            if has_standby(self._queue.candidates(), QueueStatus.UNFIT):
                 message = f"releasing the lock: this host cannot start {self._name} now"
                 raise Interrupt(Event.YIELDED, message)
 
@@ -172,7 +173,7 @@ class Clearance:
             if not units:  # the standby's set is unknown
                 continue
             needs_lock = any(lock in lock_names(unit) for unit in units)
-            if standby.status is Status.WAITS and not needs_lock:
+            if standby.status is QueueStatus.WAITS and not needs_lock:
                 failure = f"could not start (another set has {lock})"
                 raise Interrupt(Event.FAILED, f"{self._name} {failure}", failure)
 
@@ -213,12 +214,14 @@ class Clearance:
             message = f"stopping {self._name}: it {queue_status}"
             raise Interrupt(Event.DISPLACED, message, queue_status)
         # If another set waits for this host's lock, the two could deadlock.
-        if any(candidate.status is Status.PART for candidate in self._queue.candidates()):
+        if any(candidate.status is QueueStatus.PART for candidate in self._queue.candidates()):
             raise Interrupt(Event.YIELDED, queue_status)
 
 
 def _blocked_by(lock: str, holder: Candidate) -> str:
-    queue_status = f"{Status.BLOCKED}{lock}, which {holder.node} has"
+    queue_status = f"{QueueStatus.BLOCKED}{lock}, which {holder.node} has"
     if is_ip_lock(lock):
-        queue_status += f" with another prefix length in {holder.state.removeprefix(Status.PART)}"
+        queue_status += (
+            f" with another prefix length in {holder.state.removeprefix(QueueStatus.PART)}"
+        )
     return queue_status

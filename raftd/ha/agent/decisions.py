@@ -12,7 +12,7 @@ from typing import NamedTuple
 from raftd.client.values import Item
 from raftd.workloads import services
 from raftd.workloads.services import FLAP_COUNT, Candidate
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 
 class Start(Enum):
@@ -79,7 +79,7 @@ class Placement(NamedTuple):
         yield to a host that is broken."""
         standbys = self.candidates[1:]
         if is_last_resort:
-            standbys = [host for host in standbys if host.works or host.status is Status.UNFIT]
+            standbys = [host for host in standbys if host.works or host.status is QueueStatus.UNFIT]
         candidates = [*self.candidates[:1], *standbys]
         chosen = services.better(candidates, self.requested_node, self.drained, self.order)
         if chosen is None or chosen.lease == lease:
@@ -96,7 +96,9 @@ class Placement(NamedTuple):
         return Successor(chosen.node, status if has_failed else services.WAS_DRAINED)
 
 
-def has_standby(queue: Sequence[Candidate], status: Status, excluded: Collection[str] = ()) -> bool:
+def has_standby(
+    queue: Sequence[Candidate], status: QueueStatus, excluded: Collection[str] = ()
+) -> bool:
     """Return whether a host behind the holder has this status, and is not an `excluded` node."""
     return any(standby.status is status and standby.node not in excluded for standby in queue[1:])
 

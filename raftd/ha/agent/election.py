@@ -24,7 +24,7 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.local.settings import path_of
 from raftd.ha.local.turns import MOVE, RELOAD
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 CONFIRM_TIMEOUT_S = 10.0
 """How long a set that is already running when the agent starts may wait for the lock."""
@@ -296,7 +296,7 @@ class Election:
         with suppress(CallFailed):
             candidates = self._agent.queue.candidates()
             # A holder keeps the status WAITS until its start is complete.
-            if candidates and candidates[0].status is not Status.WAITS:
+            if candidates and candidates[0].status is not QueueStatus.WAITS:
                 turns.release(MOVE)
 
     def _describe_holder(self) -> str:
@@ -339,7 +339,9 @@ class Election:
             else:
                 agent.saw_down()
             agent.poll_commands()
-            agent.publish_status(Status.HELD if agent.runner.is_up else Status.HELD_STOPPED)
+            agent.publish_status(
+                QueueStatus.HELD if agent.runner.is_up else QueueStatus.HELD_STOPPED
+            )
             agent.report()
             agent.poll_hold(place)
             agent.reload_if_requested()
@@ -359,7 +361,7 @@ class Election:
         self._agent.stop(kill_after_s)
         self._agent.release_claim(self._agent.wait)
         self._holder.record(why)
-        if why.event in FAILURES or why.reason == Status.AILING:
+        if why.event in FAILURES or why.reason == QueueStatus.AILING:
             self._skip_unready_standbys()  # not earlier, because a failed set must stop first
         self._has_lost_lock = why.event is Event.LOST and self._tenure.has_lock
         self._tenure.release()

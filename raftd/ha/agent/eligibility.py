@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from raftd.workloads import stored_json
-from raftd.workloads.status import VETOED, Status
+from raftd.workloads.status import VETOED, QueueStatus
 
 MAX_RETRY_DELAY_S = 60.0
 FIRST_OFFER_DELAY_S = 10.0
@@ -45,14 +45,14 @@ class Eligibility(NamedTuple):
     def status(self, now: float, blockers: Sequence[str], veto: str = "") -> str:
         """Return the status to publish in the queue."""
         if veto:
-            return f"{Status.CANNOT_START}{VETOED}{veto}"
+            return f"{QueueStatus.CANNOT_START}{VETOED}{veto}"
         if self.is_backing_off(now):
             return self.failure
         if blockers:
-            return f"{Status.CANNOT_START}{blockers[0]}"
+            return f"{QueueStatus.CANNOT_START}{blockers[0]}"
         if self.is_broken and not self.is_offered:
-            return f"{Status.BROKEN}{self.failure}"
-        return Status.WAITS
+            return f"{QueueStatus.BROKEN}{self.failure}"
+        return QueueStatus.WAITS
 
     def is_backing_off(self, now: float) -> bool:
         return now < self.retry_at

@@ -10,7 +10,7 @@ from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.agent.queue import Queue
 from raftd.ha.local.host import Host
 from raftd.workloads import keys, preferences
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 POLL_S = 2.0
 
@@ -30,7 +30,7 @@ class Failback:
         """Request the set if failback is due. A broken host never does, even while it offers itself
         to an unhealthy holder. A host whose preflight command fails also counts as broken here."""
         now = self._host.now()
-        if is_broken or place.status is not Status.WAITS:
+        if is_broken or place.status is not QueueStatus.WAITS:
             self._eligible_since = now
         elif now >= self._poll_at:
             self._poll_at = now + POLL_S

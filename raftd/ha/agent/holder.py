@@ -22,7 +22,7 @@ from raftd.ha.local.crashes import Crashes
 from raftd.ha.local.notifications import START
 from raftd.ha.local.turns import MOVE
 from raftd.workloads.services import AGENT_STOPPED, WATCHDOG_DAEMON_STOPPED
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 STEADY_S = 5.0
 """A restart ends when the set has been up for this long, so a crash loop counts as one restart."""
@@ -103,11 +103,11 @@ class HolderStates:
         agent.set_offered(is_offered=True)
         self._crashes = Crashes(agent.crash_limit, agent.host)
         self._started_status = agent.queue_status
-        if not Status.of(self._started_status).is_running:
+        if not QueueStatus.of(self._started_status).is_running:
             self._host.report_status(f"starting {self._name}")
             if agent.standby_check is not None and agent.is_last_resort:
                 agent.standby_check.end_grace()
-                self._started_status = Status.AILING
+                self._started_status = QueueStatus.AILING
         self._has_external_cause = bool(self._blockers.check_links())
         self._clearance.verify_disks()
         self._health.start_set(self._tick)
@@ -265,7 +265,9 @@ class HolderStates:
         agent.reload_if_requested()
         agent.poll_commands()
         if agent.state is State.RUNNING:
-            self._started_status = Status.AILING if self._health.is_ailing else Status.RUNS
+            self._started_status = (
+                QueueStatus.AILING if self._health.is_ailing else QueueStatus.RUNS
+            )
         queue_status = self._queue_status()
         has_turn = self.switchover.awaits_turn and self._host.turns.take(MOVE)
         is_due = queue_status != place.state or self._host.now() >= self._poll_at
@@ -292,7 +294,7 @@ class HolderStates:
             self._leave_if_fence_ends()
             agent.report(self._failure or self._health.pending_failure)
         self._check_lease()
-        is_healthy = agent.state is State.RUNNING and place.status is Status.RUNS
+        is_healthy = agent.state is State.RUNNING and place.status is QueueStatus.RUNS
 
         # This host does not serve the set, and its node cannot write. The remaining reasons depend
         # on the node's copy of the store, which is then outdated.
@@ -346,7 +348,7 @@ class HolderStates:
         candidates = self._queue.candidates()
         event = self._failure_event
         excluded_nodes = self._queue.drained() if event is Event.CRASHED else ()
-        if has_standby(candidates, Status.WAITS, excluded_nodes):
+        if has_standby(candidates, QueueStatus.WAITS, excluded_nodes):
             raise Interrupt(event, f"{self._name} {failure}", failure)
         self._host.debug(f"keeping the set without an eligible standby: {failure}", "failure")
 
@@ -359,7 +361,7 @@ class HolderStates:
             return CANNOT_WRITE if is_late and not agent.is_running else ""
         if failure := self._failure:
             return failure
-        return Status.AILING if self._health.is_ailing else ""
+        return QueueStatus.AILING if self._health.is_ailing else ""
 
     def _leave_in_isolation(self) -> None:
         """Fail over if a standby confirms that it can take over. The standbys' statuses in the

@@ -11,7 +11,7 @@ from dataclasses import replace
 from raftd.client.blocking import BlockingNetwork, run
 from raftd.client.deadline import Deadline
 from raftd.client.locks import AsyncLock
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 
 class SignallingNetwork(BlockingNetwork):
@@ -35,8 +35,8 @@ class QueuePlace(AsyncLock):
     """Whether a later write of the status has failed. That write may still take effect."""
 
     @property
-    def status(self) -> Status:
-        return Status.of(self.state)
+    def status(self) -> QueueStatus:
+        return QueueStatus.of(self.state)
 
     @property
     def lease(self) -> int:

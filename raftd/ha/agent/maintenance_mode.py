@@ -26,7 +26,7 @@ from raftd.ha.agent.tenure import Tenure
 from raftd.workloads import services
 from raftd.workloads.keys import HOLDS, place_of
 from raftd.workloads.services import ASKED, RESUMING, SAVED, TAKEN, Hold
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 TTL_S = 3650 * 86_400
 
@@ -95,7 +95,7 @@ class MaintenanceMode:
         if item not in self._granted:
             self._granted = {item: queue.grant(TTL_S)}
         lease = self._granted[item]
-        queue_key = Put(place_of(queue.unit, lease), Status.HELD_SILENT, lease=lease)
+        queue_key = Put(place_of(queue.unit, lease), QueueStatus.HELD_SILENT, lease=lease)
         if not self._step(item, hold._replace(step=TAKEN, lease=lease), queue_key):
             # The request has changed, but an earlier attempt of this host may be the cause.
             current = queue.get(self._key, stale=False)

@@ -39,7 +39,7 @@ from raftd.workloads.keys import (
 )
 from raftd.workloads.preferences import Preference
 from raftd.workloads.services import Candidate, Move
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 T = TypeVar("T")
 
@@ -236,7 +236,7 @@ class Queue:
     def is_listed_as_eligible(self, place: QueuePlace, *, stale: bool) -> bool:
         for candidate in self.candidates(stale=stale):
             if candidate.lease == place.lease:
-                return candidate.status is Status.WAITS
+                return candidate.status is QueueStatus.WAITS
         return False
 
     def delete_request(self, request: Item) -> None:
@@ -261,7 +261,7 @@ class Queue:
         request = self.get(f"{MOVES}{self.unit}")
         order = self.order() if uses_preferences else ()
         drained = self.drained()
-        is_working = place.status in {Status.WAITS, Status.RUNS}
+        is_working = place.status in {QueueStatus.WAITS, QueueStatus.RUNS}
         may_move = request is not None or drained or order or not is_working
         candidates = self.candidates() if may_move else ()
         return Placement(candidates, request, drained, order)
@@ -281,7 +281,7 @@ class Queue:
                 ahead[unit] = candidates[: leases.index(lease)]
             if len(ahead) == len(units):
                 return ahead
-            state = f"{Status.PART}{self.unit}"
+            state = f"{QueueStatus.PART}{self.unit}"
             self.write(*(Put(place_of(unit, lease), state, lease=lease) for unit in units))
         raise self._not_queued("this host is not in all queues yet")
 
@@ -302,7 +302,7 @@ class Queue:
     def has_lock(self, lease: int, unit: str) -> bool:
         """Return whether the lease has a unit's lock, or follows this set's hold in its queue."""
         ahead = takewhile(lambda candidate: candidate.lease != lease, self.candidates(unit))
-        return all(candidate.state == f"{Status.PART}{self.unit}" for candidate in ahead)
+        return all(candidate.state == f"{QueueStatus.PART}{self.unit}" for candidate in ahead)
 
     def unclaim(self, lease: int, units: Sequence[str]) -> None:
         self.write(*(Delete(place_of(unit, lease)) for unit in units))

@@ -17,7 +17,7 @@ from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.local.settings import GRACE_S
 from raftd.workloads.agents import CHECK_PASSES, Report
 from raftd.workloads.services import FAILED_CHECK, Candidate
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 
 class StandbyRecovery:
@@ -84,9 +84,9 @@ class StandbyRecovery:
         """Offer this host while the holder is unhealthy. During a move, the offer does not change,
         so that it lasts until the start."""
         agent = self._agent
-        if holder.status is Status.AILING or report.failure:
+        if holder.status is QueueStatus.AILING or report.failure:
             if not agent.eligibility.is_offered:
                 agent.host.log(f"offering to retry {agent.name}: it is failing on {holder.node}")
             agent.set_offered(is_offered=True)
-        elif holder.status is Status.RUNS or holder.status.is_held:
+        elif holder.status is QueueStatus.RUNS or holder.status.is_held:
             agent.set_offered(is_offered=False)

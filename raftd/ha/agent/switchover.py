@@ -20,7 +20,7 @@ from raftd.ha.agent.states import Event, Interrupt, State
 from raftd.ha.local.turns import MOVE
 from raftd.workloads.keys import place_of
 from raftd.workloads.services import Candidate
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 DEQUEUE_INTERVAL_S = 5 * POLL_S
 """After a removal of standbys, none is removed for this long. One that queues again can write."""
@@ -63,7 +63,7 @@ class Switchover:
                 self._finish_request(placement.request)
             return
 
-        is_by_check = placement.request is None and successor.reason == Status.AILING
+        is_by_check = placement.request is None and successor.reason == QueueStatus.AILING
         if not self._prepare_move(successor, is_by_check=is_by_check, is_healthy=is_healthy):
             return
         message = f"releasing the lock: this host leaves {agent.name} to {successor.node}"

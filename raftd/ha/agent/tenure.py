@@ -19,7 +19,7 @@ from typing import NamedTuple
 from raftd.errors import EXPIRED, CallFailed, LeaseLost
 from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.agent.queue import TIMEOUT_S, Queue
-from raftd.ha.agent.tenure_states import Change, Claim, Enforcer, Position, Run, after, allows
+from raftd.ha.agent.tenure_states import Claim, Enforcer, Position, Run, TenureEvent, after, allows
 from raftd.ha.base.background import Task
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -81,7 +81,7 @@ class Tenure:
         self._is_ready = False
         """systemd has been told that the agent has started."""
         if self.hold:
-            self._apply(Change.HOLD_BEGUN)
+            self._apply(TenureEvent.HOLD_BEGUN)
         self.update_members([unit.name for unit in files.initial_members()])
 
     @property
@@ -97,14 +97,14 @@ class Tenure:
     def is_fenced(self) -> bool:
         return self.position.enforcer is Enforcer.WATCHDOG
 
-    def _apply(self, change: Change) -> None:
+    def _apply(self, change: TenureEvent) -> None:
         """Move to the next position, and remove the fence's file if fencing ends."""
         old = self.position
         was_fenced = self.is_fenced
         self.position = after(old, change)
         if self.position.run is not Run.FORBIDDEN:
             self.is_stopping = False
-        elif change is Change.FORBIDDEN:
+        elif change is TenureEvent.FORBIDDEN:
             self.is_stopping = True
         if was_fenced and not self.is_fenced:
             self._save_fence(None)
@@ -128,17 +128,17 @@ class Tenure:
             if self.may_be_running or self.margins == self.wanted:
                 self._resume(state)
             else:
-                self._apply(Change.RELEASED)
+                self._apply(TenureEvent.RELEASED)
         if self.position.claim is Claim.ABANDONED:
             # Otherwise all hosts might have to wait until the lease expires.
             self._queue.revoke(self.lease)
             self.lease = 0
-            self._apply(Change.REVOKED)
+            self._apply(TenureEvent.REVOKED)
         if self.position.claim is Claim.NO_LEASE:
             self.place = self._queue.join(state, None, self.wanted)
             self.margins = self.wanted
             self.lease = self.place.lease
-            self._apply(Change.JOINED)
+            self._apply(TenureEvent.JOINED)
             self._save()
         assert self.place is not None
         return self.place
@@ -148,14 +148,14 @@ class Tenure:
         try:
             self.place = self._queue.join(state, self.lease, self.margins)
         except LeaseLost:
-            self._apply(Change.RELEASED)
+            self._apply(TenureEvent.RELEASED)
             if self.may_be_running:
                 self.mark_unconfirmed()
             raise
         if self.position.is_guard_open and not self.hold:
             self.place.extend_deadline(self.until)  # it may include the grace period of a reload
             self.place.inherit(self.token)
-        self._apply(Change.JOINED)
+        self._apply(TenureEvent.JOINED)
 
     def renew(self) -> Loss | None:
         """Advance the deadline. Return a Loss if the lease is lost, or soon will be."""
@@ -165,7 +165,7 @@ class Tenure:
         try:
             until = self.place.confirm()
             if not self.has_lock and self.place.wait_for_lock(0):
-                self._apply(Change.GRANTED)
+                self._apply(TenureEvent.GRANTED)
         except LeaseLost as lost:
             # The lease expired or was revoked before the deadline of its last renewal.
             has_ended_early = self.place.until <= self._host.now() < self.until
@@ -180,7 +180,7 @@ class Tenure:
         """Adopt and save a new deadline, if this host has the lock and the set may be running."""
         if self.has_lock and self.may_be_running:
             self.until = until
-            self._apply(Change.RENEWED)
+            self._apply(TenureEvent.RENEWED)
             if self._lease_to_save != self._saved:
                 self._save()
 
@@ -221,7 +221,7 @@ class Tenure:
             with suppress(CallFailed):
                 self._queue.revoke(self.lease)
         self.place = None
-        self._apply(Change.RELEASED)
+        self._apply(TenureEvent.RELEASED)
 
     # ---- the set
 
@@ -231,13 +231,13 @@ class Tenure:
         The caller must have the locks of all units, or the set must be in maintenance mode."""
         assert self.place is not None
         self.until = self.place.until
-        self._apply(Change.PERMITTED)
+        self._apply(TenureEvent.PERMITTED)
         self._save()
 
     def arm(self) -> bool:
         """Start fencing, if the lease has the margins for it and the watchdog daemon works. Return
         whether the set is fenced."""
-        is_possible = self.margins.fences and allows(self.position, Change.ARMED)
+        is_possible = self.margins.fences and allows(self.position, TenureEvent.ARMED)
         if is_possible and self.place is not None and self._files.has_watchdog_daemon():
             self._arm_until(self.place.until)
         return self.is_fenced
@@ -249,7 +249,7 @@ class Tenure:
         # A watchdog daemon announces its exit before it looks for this file. Checking again after
         # the write ensures that the daemon sees the file, or that the agent sees the exit.
         if is_saved and self._files.has_watchdog_daemon() and self._has_time(until):
-            self._apply(Change.ARMED)
+            self._apply(TenureEvent.ARMED)
         else:
             self._save_fence(None)
 
@@ -260,17 +260,17 @@ class Tenure:
         """Record that the set may be running without the lock. Unless a renewal confirms the lock,
         the stop must begin in `delay_s` seconds."""
         self.until = min(self.until, self._host.now() + delay_s + self.margins.term_s)
-        self._apply(Change.UNCONFIRMED)
+        self._apply(TenureEvent.UNCONFIRMED)
 
     def close_guard(self) -> None:
         """Close the start guard."""
-        self._apply(Change.FORBIDDEN)
+        self._apply(TenureEvent.FORBIDDEN)
         self._save()
 
     def stopped(self) -> None:
         """Record that nothing of the set is left on this host."""
         self.until = math.inf
-        self._apply(Change.STOPPED)
+        self._apply(TenureEvent.STOPPED)
         self._save()
 
     @property
@@ -330,13 +330,13 @@ class Tenure:
     def _set_hold(self, lease: int | None) -> None:
         if lease != self.hold:
             self.hold = lease
-            self._apply(Change.HOLD_BEGUN if lease else Change.HOLD_ENDED)
+            self._apply(TenureEvent.HOLD_BEGUN if lease else TenureEvent.HOLD_ENDED)
             self._save()
             self._files.mark_held(is_held=bool(lease))
 
     def inherit(self) -> None:
         """End a hold whose locks pass to this host's own lease. Raises OSError."""
-        self._apply(Change.GRANTED)
+        self._apply(TenureEvent.GRANTED)
         self.open_guard()
         self.save_hold(None)
         self.arm()

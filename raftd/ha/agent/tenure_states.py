@@ -49,7 +49,7 @@ class Enforcer(Enum):
     """In maintenance mode, the lease of the hold keeps the lock, so no deadline applies."""
 
 
-class Change(Enum):
+class TenureEvent(Enum):
     JOINED = auto()
     """The host has a place in the queue."""
     GRANTED = auto()
@@ -70,44 +70,48 @@ class Change(Enum):
 
 State = Claim | Run | Enforcer
 
-_ALWAYS = {Change.PERMITTED: Run.PERMITTED, Change.STOPPED: Run.STOPPED}
+_ALWAYS = {TenureEvent.PERMITTED: Run.PERMITTED, TenureEvent.STOPPED: Run.STOPPED}
 _OPEN = {
     **_ALWAYS,
-    Change.RENEWED: Run.PERMITTED,
-    Change.UNCONFIRMED: Run.UNCONFIRMED,
-    Change.FORBIDDEN: Run.FORBIDDEN,
+    TenureEvent.RENEWED: Run.PERMITTED,
+    TenureEvent.UNCONFIRMED: Run.UNCONFIRMED,
+    TenureEvent.FORBIDDEN: Run.FORBIDDEN,
 }
 
-TRANSITIONS: dict[State, dict[Change, State]] = {
-    Claim.NO_LEASE: {Change.JOINED: Claim.QUEUED, Change.RELEASED: Claim.NO_LEASE},
-    Claim.INHERITED: {Change.JOINED: Claim.QUEUED, Change.RELEASED: Claim.ABANDONED},
-    Claim.ABANDONED: {Change.REVOKED: Claim.NO_LEASE, Change.RELEASED: Claim.ABANDONED},
-    Claim.QUEUED: {Change.GRANTED: Claim.LOCKED, Change.RELEASED: Claim.ABANDONED},
-    Claim.LOCKED: {Change.GRANTED: Claim.LOCKED, Change.RELEASED: Claim.ABANDONED},
-    Run.STOPPED: {**_ALWAYS, Change.UNCONFIRMED: Run.FORBIDDEN, Change.FORBIDDEN: Run.STOPPED},
+TRANSITIONS: dict[State, dict[TenureEvent, State]] = {
+    Claim.NO_LEASE: {TenureEvent.JOINED: Claim.QUEUED, TenureEvent.RELEASED: Claim.NO_LEASE},
+    Claim.INHERITED: {TenureEvent.JOINED: Claim.QUEUED, TenureEvent.RELEASED: Claim.ABANDONED},
+    Claim.ABANDONED: {TenureEvent.REVOKED: Claim.NO_LEASE, TenureEvent.RELEASED: Claim.ABANDONED},
+    Claim.QUEUED: {TenureEvent.GRANTED: Claim.LOCKED, TenureEvent.RELEASED: Claim.ABANDONED},
+    Claim.LOCKED: {TenureEvent.GRANTED: Claim.LOCKED, TenureEvent.RELEASED: Claim.ABANDONED},
+    Run.STOPPED: {
+        **_ALWAYS,
+        TenureEvent.UNCONFIRMED: Run.FORBIDDEN,
+        TenureEvent.FORBIDDEN: Run.STOPPED,
+    },
     Run.PERMITTED: {**_OPEN},
     Run.UNCONFIRMED: {**_OPEN},
     Run.FORBIDDEN: {
         **_ALWAYS,
-        Change.RENEWED: Run.FORBIDDEN,
-        Change.UNCONFIRMED: Run.FORBIDDEN,
-        Change.FORBIDDEN: Run.FORBIDDEN,
+        TenureEvent.RENEWED: Run.FORBIDDEN,
+        TenureEvent.UNCONFIRMED: Run.FORBIDDEN,
+        TenureEvent.FORBIDDEN: Run.FORBIDDEN,
     },
     Enforcer.AGENT: {
-        Change.ARMED: Enforcer.WATCHDOG,
-        Change.STOPPED: Enforcer.AGENT,
-        Change.HOLD_BEGUN: Enforcer.NOBODY,
-        Change.HOLD_ENDED: Enforcer.AGENT,
+        TenureEvent.ARMED: Enforcer.WATCHDOG,
+        TenureEvent.STOPPED: Enforcer.AGENT,
+        TenureEvent.HOLD_BEGUN: Enforcer.NOBODY,
+        TenureEvent.HOLD_ENDED: Enforcer.AGENT,
     },
     Enforcer.WATCHDOG: {
-        Change.STOPPED: Enforcer.AGENT,
-        Change.HOLD_BEGUN: Enforcer.NOBODY,
-        Change.HOLD_ENDED: Enforcer.WATCHDOG,
+        TenureEvent.STOPPED: Enforcer.AGENT,
+        TenureEvent.HOLD_BEGUN: Enforcer.NOBODY,
+        TenureEvent.HOLD_ENDED: Enforcer.WATCHDOG,
     },
     Enforcer.NOBODY: {
-        Change.STOPPED: Enforcer.NOBODY,
-        Change.HOLD_BEGUN: Enforcer.NOBODY,
-        Change.HOLD_ENDED: Enforcer.AGENT,
+        TenureEvent.STOPPED: Enforcer.NOBODY,
+        TenureEvent.HOLD_BEGUN: Enforcer.NOBODY,
+        TenureEvent.HOLD_ENDED: Enforcer.AGENT,
     },
 }
 
@@ -122,25 +126,25 @@ class Position(NamedTuple):
         return self.run in {Run.PERMITTED, Run.UNCONFIRMED}
 
 
-def allows(position: Position, change: Change) -> bool:
+def allows(position: Position, change: TenureEvent) -> bool:
     """Return whether the change is possible. This has the rules that span several machines."""
     has_lock = position.claim is Claim.LOCKED
-    if change in {Change.RENEWED, Change.ARMED} and not has_lock:
+    if change in {TenureEvent.RENEWED, TenureEvent.ARMED} and not has_lock:
         return False
-    if change is Change.PERMITTED and not (has_lock or position.enforcer is Enforcer.NOBODY):
+    if change is TenureEvent.PERMITTED and not (has_lock or position.enforcer is Enforcer.NOBODY):
         return False
     affected_states = [state for state in position if change in _LISTED[type(state)]]
     return all(change in TRANSITIONS[state] for state in affected_states)
 
 
-def after(position: Position, change: Change) -> Position:
+def after(position: Position, change: TenureEvent) -> Position:
     """Return the position after a change. A machine that does not list it keeps its state."""
     assert allows(position, change), f"{change} cannot happen in {position}"
     claim, run, enforcer = (TRANSITIONS[state].get(change, state) for state in position)
     return Position(cast("Claim", claim), cast("Run", run), cast("Enforcer", enforcer))
 
 
-_LISTED: dict[type, set[Change]] = {
+_LISTED: dict[type, set[TenureEvent]] = {
     machine: {change for state in machine for change in TRANSITIONS[state]}
     for machine in (Claim, Run, Enforcer)
 }

@@ -31,7 +31,7 @@ from raftd.workloads.keys import (
 )
 from raftd.workloads.preferences import Preference
 from raftd.workloads.services import Candidate, agent_of
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 T = TypeVar("T")
 
@@ -72,7 +72,10 @@ class Survey:
 
     def stays(self, unit: str) -> bool:
         """Return whether the current holder will keep the unit."""
-        if self.is_held(unit) or self.units[unit][0].status in {Status.STUCK, Status.PART}:
+        if self.is_held(unit) or self.units[unit][0].status in {
+            QueueStatus.STUCK,
+            QueueStatus.PART,
+        }:
             return True
         if services.better(self.units[unit], self.moves.get(unit), self.drained) is None:
             return True

@@ -15,7 +15,7 @@ from raftd.ha.disk.survey import survey
 from raftd.ha.disk.users import entry
 from raftd.workloads import agents, keys
 from raftd.workloads.disks import unit_of
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 
 def entries_of(store: Store) -> dict[str, int]:
@@ -46,7 +46,7 @@ def _check_unused(store: Store, unit: str) -> list[str]:
     name = store.name
     session = store.session
     statuses_in_disk_queue = below(session, f"{keys.UNITS}{unit_of(name)}/").values()
-    if f"{Status.PART}{unit}" in statuses_in_disk_queue:
+    if f"{QueueStatus.PART}{unit}" in statuses_in_disk_queue:
         refuse(f"{unit} is using {name}: first run `raftctl units remove` for it on each host")
     queue = units(session).get(unit, [])
     reports = below(session, keys.AGENTS)

@@ -35,7 +35,7 @@ ExecStopPost=-+{command} --ended
 """
 
 
-class Change(NamedTuple):
+class DropInEdit(NamedTuple):
     """What `install` or `uninstall` did, or would do without `dry_run`."""
 
     path: Path
@@ -44,7 +44,7 @@ class Change(NamedTuple):
     """The job that a removed drop-in named."""
 
 
-def install(unit: str, words: Sequence[str], *, dry_run: bool) -> Change:
+def install(unit: str, words: Sequence[str], *, dry_run: bool) -> DropInEdit:
     """Write the drop-in unless it is in effect. The command `words` decides whether `unit` runs."""
     for word in words:
         if not word.isprintable() or {*word} & {*"\"'\\"}:
@@ -55,16 +55,16 @@ def install(unit: str, words: Sequence[str], *, dry_run: bool) -> Change:
     command = shlex.join(words).replace("%", "%%").replace("$", "$$")
     text = _TEXT.format(unit=unit, command=command, not_due=int(ExitCode.NOT_DUE))
     if _is_in_effect(unit, path, text):
-        return Change(path, changed=False)
+        return DropInEdit(path, changed=False)
     if dry_run:
-        return Change(path, changed=True)
+        return DropInEdit(path, changed=True)
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text)
     except OSError as error:
         raise _cannot("write", path, error) from None
     programs.run("systemctl", "daemon-reload", timeout_s=RELOAD_S)
-    return Change(path, changed=True)
+    return DropInEdit(path, changed=True)
 
 
 def _is_in_effect(unit: str, path: Path, text: str) -> bool:
@@ -79,7 +79,7 @@ def _is_in_effect(unit: str, path: Path, text: str) -> bool:
     return properties.value(unit, "NeedDaemonReload") != "yes"
 
 
-def uninstall(unit: str, *, dry_run: bool) -> Change:
+def uninstall(unit: str, *, dry_run: bool) -> DropInEdit:
     """Remove the drop-in if it exists."""
     path = Path(_PATH.format(unit))
     try:
@@ -87,14 +87,14 @@ def uninstall(unit: str, *, dry_run: bool) -> Change:
         if not dry_run:
             path.unlink()
     except FileNotFoundError:
-        return Change(path, changed=False)
+        return DropInEdit(path, changed=False)
     except OSError as error:
         raise _cannot("remove", path, error) from None
     if not dry_run:
         with suppress(OSError):  # the directory contains other files
             path.parent.rmdir()
         programs.run("systemctl", "daemon-reload", timeout_s=RELOAD_S)
-    return Change(path, changed=True, job=_job_in(text))
+    return DropInEdit(path, changed=True, job=_job_in(text))
 
 
 def units_of(job: str) -> list[str]:

@@ -27,12 +27,12 @@ from raftd.workloads import agents
 from raftd.workloads.disks import SYNCING
 from raftd.workloads.services import Candidate
 from raftd.workloads.set_records import Risk
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 TIMEOUT_S = 20.0
 """How long a command waits for an agent to act."""
 _FIRST_PROBE_S = 3.0
-"""A new agent publishes `Status.UNFIT` until its first probe has passed."""
+"""A new agent publishes `QueueStatus.UNFIT` until its first probe has passed."""
 _RECORD_S = 15.0
 """Long enough for a new holder's three inspections, and for the write of the set's record."""
 
@@ -225,18 +225,18 @@ def settle(session: Session, plan: Plan, node: str) -> list[Candidate]:
         own = next((candidate for candidate in queue if candidate.node == node), None)
         if own is None:
             continue
-        if own.status is Status.UNFIT and elapsed_s < _FIRST_PROBE_S:
+        if own.status is QueueStatus.UNFIT and elapsed_s < _FIRST_PROBE_S:
             continue
         if plan.has_agent and not _has_adopted(session, plan, own):
             continue
         if own.cannot_start and plan.disks and not is_syncing(plan):
             continue  # Just after the import of a disk, its hosts have yet to reconnect.
         is_holder = own is queue[0]
-        is_starting_or_running = own.status in {Status.WAITS, Status.RUNS}
+        is_starting_or_running = own.status in {QueueStatus.WAITS, QueueStatus.RUNS}
         if not is_holder or not is_starting_or_running:
             break
         all_addresses = " ".join(plan.names)
-        if own.status is Status.RUNS and is_up(plan, all_addresses):
+        if own.status is QueueStatus.RUNS and is_up(plan, all_addresses):
             break
     return queue
 

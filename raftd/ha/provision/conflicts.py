@@ -35,7 +35,7 @@ from raftd.reports import ClusterStatus
 from raftd.workloads import agents, disk_users
 from raftd.workloads.keys import AGENTS, disks_of
 from raftd.workloads.services import Candidate
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 _RESOLVE_S = 2.0
 
@@ -93,7 +93,11 @@ def check_locks(plan: Plan, queues: Mapping[str, Sequence[Candidate]]) -> None:
     for lock in sorted(needed_locks & queues.keys()):
         holder = queues[lock][0]
         # Find the set that holds the lock. For its further units, the state is "is part of ROOT".
-        root = holder.state.removeprefix(Status.PART) if holder.status is Status.PART else lock
+        root = (
+            holder.state.removeprefix(QueueStatus.PART)
+            if holder.status is QueueStatus.PART
+            else lock
+        )
         if root != plan.unit:
             ip = ip_of(f"{lock}.service")  # The lock of a bare IP address has no suffix.
             refuse(

@@ -25,7 +25,7 @@ from raftd.ha.systemd.unit_set import Graph, SetUnit, discover
 from raftd.reports import ClusterStatus
 from raftd.workloads.keys import DRAINED, HOLDS, MOVES
 from raftd.workloads.services import Candidate
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 _NOTICE_S = 8.0
 """A removed node may learn of its removal only when it misses the leader and asks the others."""
@@ -182,7 +182,7 @@ class Removal:
         successor = cluster.next(self._name)
         if successor is None:
             return False
-        if successor.status is Status.UNFIT:
+        if successor.status is QueueStatus.UNFIT:
             # The standby's check fails, so it runs the set only if the check is optional. This
             # host's settings stand in for those of the standby.
             with suppress(Failure):
@@ -196,7 +196,7 @@ class Removal:
         name = self._name
         own = self._own
         if self.is_member and not self.is_service:
-            self._hand_over()
+            self._move_away()
         agent = agent_unit(name)
         agents = [agent]
         if name.endswith(".target"):  # The target raftd-elect@NAME.target forwards to the service.
@@ -241,7 +241,7 @@ class Removal:
         for helper in in_stop_order(storage.helpers, graph.units):
             stop([helper.name])
 
-    def _hand_over(self) -> None:
+    def _move_away(self) -> None:
         """If this host is the holder, move the addresses to a standby, and wait until they run
         there. Until then, this host's agent can still take them back. Raises Failure."""
         name = self._name

@@ -15,7 +15,7 @@ from raftd.ha.jobs import history, losses
 from raftd.ha.reboot.this_host import RebootHost
 from raftd.ha.systemd.properties import Properties
 from raftd.workloads.jobs import Run, is_running
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 _ONCE = re.compile(r"raftctl\b.* once ")
 
@@ -31,8 +31,10 @@ def unfinished(session: Session, host: RebootHost, node: str) -> Iterator[str]:
     # A standby's fault may show only when the drain makes it start the service.
     for unit, queue in survey.units(session).items():
         holder = queue[0].status
-        is_down = not (holder.is_running or holder.is_held or holder is Status.PART)
-        if is_down and any(each.node == node and each.status is Status.WAITS for each in queue):
+        is_down = not (holder.is_running or holder.is_held or holder is QueueStatus.PART)
+        if is_down and any(
+            each.node == node and each.status is QueueStatus.WAITS for each in queue
+        ):
             yield f"{unit} is not running on any host yet, and may need this host"
 
 

@@ -16,7 +16,7 @@ from raftd.node.admin.spares import SILENT
 from raftd.raft import changes, membership, quorum
 from raftd.raft.changes import (
     AddMember,
-    Change,
+    MembershipChange,
     PromoteMember,
     RemoveMember,
     ReplaceMember,
@@ -29,7 +29,9 @@ from raftd.reports import ChangeReport, QuorumReport
 from raftd.wire import address
 
 
-def assess(state: View, now: float, change: Change, *, has_moved: bool = False) -> ChangeReport:
+def assess(
+    state: View, now: float, change: MembershipChange, *, has_moved: bool = False
+) -> ChangeReport:
     """Return the effect of the change once new members have caught up. `state` must be the
     leader's. `has_moved` says that a member already responds at the address that it is to get."""
     members = state.configuration
@@ -72,8 +74,10 @@ def assess(state: View, now: float, change: Change, *, has_moved: bool = False) 
     return report
 
 
-def with_spares(report: ChangeReport, change: Change, excluded: Mapping[str, str]) -> ChangeReport:
-    """Correct a report of `assess` for the voters that are not spares (`Spares.excluded`).
+def with_spares(
+    report: ChangeReport, change: MembershipChange, excluded: Mapping[str, str]
+) -> ChangeReport:
+    """Correct a report of `assess` for the voters that are not spares (`SpareVoters.excluded`).
 
     Lag prevents only a change that takes away a voter that counts, so a lagging voter can itself
     be removed or replaced."""
@@ -141,7 +145,7 @@ def _quorum(members: Configuration, answers: Callable[[str], bool]) -> QuorumRep
     )
 
 
-def _new_voter(change: Change) -> str | None:
+def _new_voter(change: MembershipChange) -> str | None:
     """Return the member that the change makes a voter, if any."""
     match change:
         case AddMember() | PromoteMember():
@@ -151,7 +155,7 @@ def _new_voter(change: Change) -> str | None:
     return None
 
 
-def _no_quorum_left(change: Change, after: QuorumReport) -> str:
+def _no_quorum_left(change: MembershipChange, after: QuorumReport) -> str:
     who = ", ".join(after.answering) or "none"
     verb = "respond" if len(after.answering) > 1 else "responds"
     text = (
@@ -172,7 +176,7 @@ def _must_listen(name: str) -> str:
 
 
 def _about_keys(
-    change: Change, new: Configuration, answers: Callable[[str], bool]
+    change: MembershipChange, new: Configuration, answers: Callable[[str], bool]
 ) -> tuple[str, ...]:
     """Return warnings about unresponsive members, in a cluster whose members have own keys."""
     silent = [name for name in new.joined if name in new.keys and not answers(name)]
@@ -188,7 +192,9 @@ def _about_keys(
     return ()
 
 
-def _warnings(change: Change, before: QuorumReport, after: QuorumReport) -> tuple[str, ...]:
+def _warnings(
+    change: MembershipChange, before: QuorumReport, after: QuorumReport
+) -> tuple[str, ...]:
     found: list[str] = []
     if after.voters != before.voters and len(after.voters) % 2 == 0:
         count = len(after.voters)

@@ -14,7 +14,7 @@ import trio
 
 from raftd.node.admin.poll import poll
 from raftd.node.admin.reports import NodeReport
-from raftd.node.admin.status import Status
+from raftd.node.admin.status import StatusReporter
 from raftd.node.core import Core
 from raftd.node.peers.peers import Peers
 from raftd.raft import quorum
@@ -38,7 +38,7 @@ class Checks:
     """Polls the members every `check_interval` seconds while this node is the leader, unless there
     is nothing to compare."""
 
-    def __init__(self, core: Core, peers: Peers, status: Status) -> None:
+    def __init__(self, core: Core, peers: Peers, status: StatusReporter) -> None:
         self._core = core
         self._raft = core.raft
         self._state = core.state

@@ -9,20 +9,20 @@ from msgspec.structs import replace
 
 from raftd.config.credentials import CredentialsError
 from raftd.node.keys.keyring import KeyStore
-from raftd.raft.changes import AddMember, Change, ReplaceMember, SetAddress
+from raftd.raft.changes import AddMember, MembershipChange, ReplaceMember, SetAddress
 from raftd.raft.configuration import Configuration, Token
 from raftd.raft.key_changes import NewToken, RenewKeys, SetCertificates, UseToken
 from raftd.wire import address
 
 
-def token_of(change: Change) -> Token | None:
+def token_of(change: MembershipChange) -> Token | None:
     """Return the new token in a change, or None if it has none."""
     if isinstance(change, AddMember | ReplaceMember | NewToken) and isinstance(change.token, Token):
         return change.token
     return None
 
 
-def stamped(change: Change, now_ms: int) -> Change:
+def stamped(change: MembershipChange, now_ms: int) -> MembershipChange:
     """Return the change with its timestamp set to `now_ms`, the majority's time."""
     if isinstance(change, UseToken):
         return replace(change, now_ms=now_ms)
@@ -31,7 +31,7 @@ def stamped(change: Change, now_ms: int) -> Change:
     return change
 
 
-def refusal(members: Configuration, change: Change, store: KeyStore) -> str | None:
+def refusal(members: Configuration, change: MembershipChange, store: KeyStore) -> str | None:
     """Return why members could not connect to each other after this change, or None."""
     new: set[bytes] = set()
     match change:

@@ -112,7 +112,7 @@ class Leadership:
                 f"{target} has priority 0, so it becomes the leader only as a last resort; raise"
                 " `priority` in its configuration file"
             )
-        return TransferResponse(await transfers.hand_over(self._core, target, timeout))
+        return TransferResponse(await transfers.transfer(self._core, target, timeout))
 
     async def run(self) -> None:
         """Look for a better leader whenever this node is the leader."""
@@ -128,7 +128,7 @@ class Leadership:
             if self._term != state.current_term:
                 self._term, self._leads_since = state.current_term, now
                 compare_at = now + self._period
-                if core.raft.handed_over_term == self._term - 1:  # this node was chosen on purpose
+                if core.raft.transfer_term == self._term - 1:  # this node was chosen on purpose
                     core.health.backoff.end()
                     core.health.update()
             is_due = now >= compare_at
@@ -210,7 +210,7 @@ class Leadership:
         own = self._state.name
         log.info("transferring leadership: %s", _REASONS[reason].format(own=own, other=name))
         try:
-            await transfers.hand_over(self._core, name, self._timeout, reason)
+            await transfers.transfer(self._core, name, self._timeout, reason)
         except CallFailed as error:
             log.info("%s could not transfer leadership: %s", own, error)
             self._pause_longer()
@@ -280,5 +280,5 @@ class Leadership:
         self._not_before = -math.inf
         self._pause.cancel()
         if has_successor:
-            await transfers.handed_over(self._core, timeout)
+            await transfers.wait_for_successor(self._core, timeout)
         return DrainResponse()

@@ -19,7 +19,7 @@ from raftd.errors import Busy, CallFailed, NoQuorum, OutcomeUnknown, Refused
 from raftd.node.admin import key_rules, transfers
 from raftd.node.admin.assessment import assess, responding, with_spares
 from raftd.node.admin.clocks import agreed_time_ms
-from raftd.node.admin.status import Status
+from raftd.node.admin.status import StatusReporter
 from raftd.node.core import Core
 from raftd.node.peers.fallback import has_moved_to
 from raftd.node.peers.peers import Peers
@@ -30,8 +30,8 @@ from raftd.raft import changes, membership
 from raftd.raft import raft as algorithm
 from raftd.raft.changes import (
     AddMember,
-    Change,
     DemoteMember,
+    MembershipChange,
     PromoteMember,
     RemoveMember,
     ReplaceMember,
@@ -56,7 +56,9 @@ _decode_report = msgspec.msgpack.Decoder(ChangeReport).decode
 
 
 class Members:
-    def __init__(self, core: Core, peers: Peers, renewals: Renewals, status: Status) -> None:
+    def __init__(
+        self, core: Core, peers: Peers, renewals: Renewals, status: StatusReporter
+    ) -> None:
         self._core = core
         self._state = core.state
         self._peers = peers
@@ -64,7 +66,7 @@ class Members:
         self._voter_changes = VoterChanges(core, renewals)
 
     async def change(
-        self, change: Change, *, dry_run: bool, force: bool, timeout: float
+        self, change: MembershipChange, *, dry_run: bool, force: bool, timeout: float
     ) -> ChangeReport:
         """Make the change, unless `dry_run` is set or it is refused, and return a report on it.
 
@@ -83,7 +85,7 @@ class Members:
                 await self._core.roles_changed.park()
 
     async def _change(
-        self, change: Change, dry_run: bool, force: bool, deadline: float
+        self, change: MembershipChange, dry_run: bool, force: bool, deadline: float
     ) -> ChangeReport:
         """Ask the leader to assess the change, and then to make it.
 
@@ -104,7 +106,7 @@ class Members:
             raise
 
     async def _poll_excluded(self, voters: Iterable[str], deadline: float) -> dict[str, str]:
-        """Poll these voters, and return `Spares.excluded`. Raises NoQuorum."""
+        """Poll these voters, and return `SpareVoters.excluded`. Raises NoQuorum."""
         left = max(0.001, deadline - trio.current_time())
         timeout = min(self._state.settings.election_timeout[0], left / 2)
         spares = await self._status.poll_spares(voters, timeout)
@@ -113,7 +115,7 @@ class Members:
         return spares.excluded
 
     async def _ask(
-        self, change: Change, dry_run: bool, force: bool, deadline: float
+        self, change: MembershipChange, dry_run: bool, force: bool, deadline: float
     ) -> ChangeReport:
         timeout = max(0.001, deadline - trio.current_time())
         request = MembersRequest(change, dry_run, force, int(timeout * 1000))
@@ -122,7 +124,7 @@ class Members:
         )
         return _decode_report(response.report)
 
-    async def _find(self, change: Change, before: int) -> int:
+    async def _find(self, change: MembershipChange, before: int) -> int:
         """Wait for an entry after `before` that began this change, and until the change is
         complete. Returns the entry's index."""
         state = self._state
@@ -153,7 +155,7 @@ class Members:
         return MembersResponse(msgspec.msgpack.encode(report))
 
     async def _assess_and_change(
-        self, change: Change, dry_run: bool, force: bool, deadline: float
+        self, change: MembershipChange, dry_run: bool, force: bool, deadline: float
     ) -> ChangeReport:
         state = self._state
         if isinstance(change, RevokeCertificates) and not dry_run:
@@ -188,16 +190,16 @@ class Members:
             # The others cannot ask this node for anything until it listens at its new address.
             with suppress(CallFailed):
                 timeout = self._core.settings.raft.election_timeout[1]
-                await transfers.hand_over(self._core, None, timeout, "new-address")
+                await transfers.transfer(self._core, None, timeout, "new-address")
         return self._done(report, change, index)
 
-    async def _has_moved(self, change: Change) -> bool:
+    async def _has_moved(self, change: MembershipChange) -> bool:
         """Return whether the change only stores the address at which a member already responds."""
         if not isinstance(change, SetAddress):
             return False
         return await has_moved_to(self._core, self._peers, change.name, change.address)
 
-    def _assess(self, change: Change, *, has_moved: bool = False) -> ChangeReport:
+    def _assess(self, change: MembershipChange, *, has_moved: bool = False) -> ChangeReport:
         """Return the report on the change, without making it. Raises Refused, Busy."""
         state = self._state
         if isinstance(change, AddMember | ReplaceMember):
@@ -229,7 +231,7 @@ class Members:
         if state.role is not Role.LEADER:
             raise NoQuorum("this node is no longer the leader")
 
-    async def _wait(self, index: int, term: int | None, change: Change) -> None:
+    async def _wait(self, index: int, term: int | None, change: MembershipChange) -> None:
         """Wait until the entry is committed and, if a voter leaves, until the change is
         complete."""
         state = self._state
@@ -247,7 +249,7 @@ class Members:
         while not condition():
             await self._core.progressed.park()
 
-    def _done(self, report: ChangeReport, change: Change, index: int) -> ChangeReport:
+    def _done(self, report: ChangeReport, change: MembershipChange, index: int) -> ChangeReport:
         members = self._state.configuration
         join = ""
         if isinstance(change, AddMember | ReplaceMember) and not members.keys:
@@ -257,11 +259,11 @@ class Members:
         )
 
 
-def _affects_quorum(change: Change) -> bool:
+def _affects_quorum(change: MembershipChange) -> bool:
     return not isinstance(change, KeyChange | RevokeCertificates)
 
 
-def _removes_voter(change: Change, members: Configuration) -> bool:
+def _removes_voter(change: MembershipChange, members: Configuration) -> bool:
     """Return whether the change alters the voters immediately. Promotions are announced later."""
     return isinstance(change, DemoteMember | RemoveMember) and members.is_voter(change.name)
 
@@ -270,7 +272,7 @@ def _is_refused(report: ChangeReport, force: bool) -> bool:
     return report.refused is not None and not (force and report.forcible)
 
 
-def _begins(change: Change, old: Configuration, index: int, new: Configuration) -> bool:
+def _begins(change: MembershipChange, old: Configuration, index: int, new: Configuration) -> bool:
     """Return whether `new`, in the entry `index`, is the first step of this change from `old`."""
     if old.is_joint:
         return False
@@ -288,7 +290,7 @@ def _is_settled(state: View) -> bool:
     return latest <= state.commit_index and not members.is_joint
 
 
-def checked(change: Change) -> Change:
+def checked(change: MembershipChange) -> MembershipChange:
     """Return the change with its address in standard form. Raises Refused."""
     try:
         match change:

@@ -1,4 +1,4 @@
-"""The rule for "safe to stop": `Spares` decides which voters the cluster can rely on.
+"""The rule for "safe to stop": `SpareVoters` decides which voters the cluster can rely on.
 
 A voter counts as a spare if it could help to commit the next write immediately:
 
@@ -37,7 +37,7 @@ class Link(NamedTuple):
     target: str
 
 
-class Spares:
+class SpareVoters:
     """Applies the rule to the `reports` of the members that have responded, including `leader`."""
 
     def __init__(

@@ -13,7 +13,7 @@ from raftd.node.admin import member_status, speeds
 from raftd.node.admin.data_size import DataSize
 from raftd.node.admin.poll import poll
 from raftd.node.admin.reports import NodeReport, PeerReport, Vitals
-from raftd.node.admin.spares import Spares
+from raftd.node.admin.spares import SpareVoters
 from raftd.node.admin.write_test import OUTAGE_S, WriteTest
 from raftd.node.applying.applier import Applier
 from raftd.node.core import Core
@@ -39,7 +39,7 @@ _LOST = (
 )
 
 
-class Status:
+class StatusReporter:
     def __init__(
         self,
         core: Core,
@@ -226,7 +226,7 @@ class Status:
         )
         return msgspec.structs.replace(status, findings=cluster.findings(facts))
 
-    async def poll_spares(self, names: Iterable[str], timeout: float) -> Spares | None:
+    async def poll_spares(self, names: Iterable[str], timeout: float) -> SpareVoters | None:
         """Poll these members to find the spare voters. Return None if no leader responds."""
         others = [name for name in names if name in self._state.peers]
         # A quiet node measures its disk only when it is asked for its vitals.
@@ -238,15 +238,15 @@ class Status:
         reports[self._state.name] = self.report()
         return self._spares(reports)
 
-    def _spares(self, reports: dict[str, NodeReport]) -> Spares | None:
+    def _spares(self, reports: dict[str, NodeReport]) -> SpareVoters | None:
         leader = _leader(reports)
         if leader is None:
             return None
         refused = self._peers.refused
         accepted = {name: report for name, report in reports.items() if name not in refused}
-        return Spares(leader, accepted, self._state.settings)
+        return SpareVoters(leader, accepted, self._state.settings)
 
-    def _combine(self, reports: dict[str, NodeReport], spares: Spares | None) -> ClusterStatus:
+    def _combine(self, reports: dict[str, NodeReport], spares: SpareVoters | None) -> ClusterStatus:
         """Return the status of the cluster, given the reports of the members that responded."""
         state = self._state
         configuration = state.configuration

@@ -10,9 +10,7 @@ from raftd.raft.raft import Busy, NotLeader, TransferRefused
 from raftd.raft.state import Role
 
 
-async def hand_over(
-    core: Core, target: str | None, timeout: float, reason: str = "transfer"
-) -> str:
+async def transfer(core: Core, target: str | None, timeout: float, reason: str = "transfer") -> str:
     """Transfer leadership to `target`, or to the best-prepared member, and return the new leader's
     name. Raises Refused, OutcomeUnknown."""
     state = core.state
@@ -34,7 +32,7 @@ async def hand_over(
     raise Refused(f"{target} did not take over in time; {state.leader or 'no node'} is the leader")
 
 
-async def handed_over(core: Core, timeout: float) -> None:
+async def wait_for_successor(core: Core, timeout: float) -> None:
     """Wait until another node is the leader, for at most `timeout` seconds."""
     with trio.move_on_after(timeout):
         while core.state.role is Role.LEADER:

@@ -160,7 +160,7 @@ class Recorder:
             return
         peers = self._peers
         refusal = peers.refused.get(self._leader) or peers.refused_by.get(self._leader)
-        if self._core.raft.handed_over_term == self._term:
+        if self._core.raft.transfer_term == self._term:
             reason = "transfer"
         elif refusal:
             reason = "refused"
@@ -215,9 +215,9 @@ class Recorder:
         raft, transfer = self._core.raft, self._transfer
         is_replaced = self._state.current_term > self._term
         if transfer is not None and transfer.sent and is_replaced and has_quorum:
-            raft.handed_over_term = self._term  # a response has overtaken the RequestVote
+            raft.transfer_term = self._term  # a response has overtaken the RequestVote
         is_degraded = transfer is not None and self._reason[0] in _DEGRADED
-        if is_degraded or (raft.handed_over_term == self._term and self._reason[0]):
+        if is_degraded or (raft.transfer_term == self._term and self._reason[0]):
             return self._reason
         if not has_quorum:
             return "no-quorum", ""
@@ -236,7 +236,7 @@ class Recorder:
             silence = trio.current_time() - self._peers.heard.get(self._leader, -math.inf)
             reason = "transfer" if silence < self._timeout else "timeout"
         else:
-            reason = "transfer" if self._core.raft.handed_over_term == self._term else "timeout"
+            reason = "transfer" if self._core.raft.transfer_term == self._term else "timeout"
         self.elections[reason] += 1
         if reason in {"disk", "timeout"}:
             self._unplanned.append(trio.current_time())

@@ -11,7 +11,7 @@ from raftd.node.admin.degradation import Degradation
 from raftd.node.admin.leadership import Leadership
 from raftd.node.admin.members import Members
 from raftd.node.admin.reseeding import Reseeding
-from raftd.node.admin.status import Status
+from raftd.node.admin.status import StatusReporter
 from raftd.node.events.gathering import Gathering
 from raftd.node.requests.forwarding import Forwarding
 from raftd.node.requests.leases import Leases
@@ -47,7 +47,7 @@ class Dispatcher:
         reads: Reads,
         leases: Leases,
         renewals: Renewals,
-        status: Status,
+        status: StatusReporter,
         leadership: Leadership,
         degradation: Degradation,
         members: Members,

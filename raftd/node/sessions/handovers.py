@@ -34,7 +34,7 @@ from raftd.state_machine.kv.queries import Claim, Claims
 from raftd.wire.client_messages import Handover, HandoverResult, ReportRequest, ReportResponse
 from raftd.workloads import services, set_records
 from raftd.workloads.keys import DRAINED, HOLDS, SERVICES, UNITS, place_of
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 TIMEOUT_S = 2.0
 """The timeout of each read and write that this node makes for another member."""
@@ -129,8 +129,8 @@ class Handovers:
         if not request.allow_drained and await self._exists(f"{DRAINED}{name}"):
             return False
         for standby in standbys:
-            status = Status.of(standby.process.decode(errors="replace"))
-            if standby.node == name and status is Status.WAITS and not standby.closed:
+            status = QueueStatus.of(standby.process.decode(errors="replace"))
+            if standby.node == name and status is QueueStatus.WAITS and not standby.closed:
                 return True
         return False
 

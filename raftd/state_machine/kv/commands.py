@@ -266,9 +266,9 @@ class OnBehalfOfClient(OnBehalf, frozen=True, tag=40):
     """0: the client's rights do not come from an entry."""
 
 
-Change = Put | Delete | DeletePrefix
+KeyWrite = Put | Delete | DeletePrefix
 Read = Get | Range
-Operation = Change | Read | Txn
+Operation = KeyWrite | Read | Txn
 LeaseCommand = (
     LeaseGrant | SessionGrant | LeaseRevoke | LeaseEnd | LeaseAge | LeaseClose | LeaseExpire
 )

@@ -21,7 +21,6 @@ from raftd.state_machine.kv.commands import (
     MAX_OPERATIONS,
     Assign,
     BaseCommand,
-    Change,
     Compare,
     Condition,
     Decided,
@@ -29,6 +28,7 @@ from raftd.state_machine.kv.commands import (
     DeletePrefix,
     Get,
     Invalid,
+    KeyWrite,
     Put,
     Range,
     Read,
@@ -58,7 +58,7 @@ SIGNS: Mapping[Sign, Callable[[Any, Any], bool]] = {
 _FIND = "SELECT version, created, event, lease FROM items WHERE key = ?"
 
 
-def branch(txn: Txn, failed: Callable[[Txn], tuple[int, ...]]) -> Iterator[Change | Read]:
+def branch(txn: Txn, failed: Callable[[Txn], tuple[int, ...]]) -> Iterator[KeyWrite | Read]:
     """Yield the operations to execute, in order. `failed` is called for the numbers of the false
     comparisons of `txn`, and then of each nested transaction that is reached."""
     for each in txn.otherwise if failed(txn) else txn.then:
@@ -102,7 +102,7 @@ def run(
 def _all_or_nothing(
     cursor: sqlite3.Cursor,
     entry: Committed,
-    operations: list[Change | Read],
+    operations: list[KeyWrite | Read],
     changes: Changes,
     guard: Guard | None,
 ) -> tuple[int, ...]:
@@ -126,7 +126,7 @@ def undone_if_refused(cursor: sqlite3.Cursor) -> Iterator[None]:
 def _do_all(
     cursor: sqlite3.Cursor,
     entry: Committed,
-    operations: list[Change | Read],
+    operations: list[KeyWrite | Read],
     changes: Changes,
     guard: Guard | None,
 ) -> tuple[int, ...]:
@@ -201,7 +201,7 @@ def _problem_of(part: object) -> str | None:
     return None
 
 
-def _changes_twice(operations: list[Change | Read]) -> bool:
+def _changes_twice(operations: list[KeyWrite | Read]) -> bool:
     """Return whether a key is changed twice. Two deletions of one key do not count."""
     puts = [each.key for each in operations if isinstance(each, Put)]
     if not puts or len(operations) == 1:

@@ -8,7 +8,7 @@ import msgspec
 
 from raftd.api.base.limits import DEFAULT_TIMEOUT_MS, timeout_seconds, within
 from raftd.api.kv import trimming
-from raftd.api.kv.revisions import Change
+from raftd.api.kv.revisions import WatchUpdate
 from raftd.api.kv.store import Store
 from raftd.api.kv.watches import Watches
 from raftd.state_machine.kv.commands import MAX_RANGE, Changed, DeletePrefix, Txn
@@ -190,7 +190,7 @@ def _happened(found: Events) -> Reply:
     return {"events": events, "more": found.more, "trimmed": found.trimmed}
 
 
-def _encode_change(change: Change) -> bytes:
+def _encode_change(change: WatchUpdate) -> bytes:
     events = [_event(each) for each in change.events]
     return message.encode_part({"revision": change.revision, "events": events})
 

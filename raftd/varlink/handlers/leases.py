@@ -10,7 +10,7 @@ import msgspec
 from raftd.api.base.limits import DEFAULT_TIMEOUT_MS, timeout_seconds, within
 from raftd.api.leases import leases as api
 from raftd.api.leases.locks import Locks
-from raftd.api.leases.sessions import LeaseValidity, Session
+from raftd.api.leases.sessions import LeaseValidity, ServedSession
 from raftd.errors import NODE_REPLACED, LeaseLost
 from raftd.state_machine.kv.queries import Claim, Lease
 from raftd.varlink.handlers.call import Call, Reply
@@ -141,7 +141,7 @@ def _held(held: LeaseValidity) -> Reply:
     return {"lease": held.id, "ttl_ms": held.ttl_ms, "until_ms": held.until_ms}
 
 
-def _state(session: Session) -> Reply:
+def _state(session: ServedSession) -> Reply:
     held = _held(session.held)
     place = session.place
     if session.is_direct:

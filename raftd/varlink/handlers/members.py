@@ -9,8 +9,8 @@ from raftd.api.base.limits import DEFAULT_TIMEOUT_MS, timeout_seconds
 from raftd.errors import NoSuchMember
 from raftd.raft.changes import (
     AddMember,
-    Change,
     DemoteMember,
+    MembershipChange,
     PromoteMember,
     RemoveMember,
     ReplaceMember,
@@ -88,13 +88,13 @@ def as_change(report: msgspec.Struct, file: str | None) -> Reply:
 
 def _change(
     action: str, name: str, new_name: str | None, address: str | None, *, learner: bool
-) -> Change:
+) -> MembershipChange:
     """Build the membership change. Raises CallError (InvalidParameter) if a parameter is absent."""
     if address is None and action in {"add", "replace", "set_address"}:
         raise invalid("address")
     if new_name is None and action == "replace":
         raise invalid("new_name")
-    changes: dict[str, Change] = {
+    changes: dict[str, MembershipChange] = {
         "add": AddMember(name, address or "", voter=not learner),
         "promote": PromoteMember(name),
         "demote": DemoteMember(name),

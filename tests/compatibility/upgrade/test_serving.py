@@ -19,7 +19,7 @@ from raftd.ha.fence.feeder import WatchdogFeeder
 from raftd.ha.fence.files import WatchdogFiles
 from raftd.ha.local.files import Files
 from raftd.workloads import agents, keys, preferences
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.compatibility.upgrade import passwords
 from tests.compatibility.upgrade.agents import TTL_S
 from tests.compatibility.upgrade.releases import V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_7_0, marked_long
@@ -83,7 +83,7 @@ async def test_the_preference_and_the_records_of_the_agents_are_understood(
             lease = files_of(tmp_path, node).load_lease().lease
             place = await get(keys.place_of(UNIT, lease))
             report = agents.decode((await get(keys.report_of(UNIT, lease))).value)
-            runs, waits = (Status.RUNS, agents.RUNNING), (Status.WAITS, agents.WAITING)
+            runs, waits = (QueueStatus.RUNS, agents.RUNNING), (QueueStatus.WAITS, agents.WAITING)
             assert (place.value.decode(), report.phase) == (runs if node == "node1" else waits)
             assert (place.lease, report.fence) == (lease, agents.FENCE_ON)
 

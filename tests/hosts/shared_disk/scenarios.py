@@ -5,7 +5,7 @@ import re
 import shlex
 import time
 
-from raftd.workloads.status import VETOED, Status
+from raftd.workloads.status import VETOED, QueueStatus
 from tests.hosts.disks.lab import note, until
 from tests.hosts.shared_disk.lab import DISK, SETS, section
 
@@ -65,7 +65,7 @@ def standby_loses_the_disk(lab, host, peer):
         reports = lab.ctl("kv range raftd/agents/")
         return set(re.findall(r"the device (\S+) is missing", reports)) == expected
 
-    lab.await_status(Status.CANNOT_START, *SETS)
+    lab.await_status(QueueStatus.CANNOT_START, *SETS)
     until(is_reported, "the agents report exactly the disk's devices")
     host.sh("echo '- - -' | tee /sys/class/scsi_host/*/scan")
     lab.await_status("waits", *SETS)
@@ -126,7 +126,7 @@ def standby_has_another_volume(lab, host, peer):
     )
 
     lab.release_peer("right")
-    veto = f"{Status.CANNOT_START}{VETOED}srv-right.mount is another file system"
+    veto = f"{QueueStatus.CANNOT_START}{VETOED}srv-right.mount is another file system"
     lab.await_status(veto, "right")
     until(lambda: volumes(host) == {"shared-left", "secret"}, "the volumes are closed")
     assert "Connect that disk and reload systemd" in lab.ctl("doctor", None)

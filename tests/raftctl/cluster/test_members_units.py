@@ -6,7 +6,7 @@ import json
 import pytest
 
 from raftctl.commands.cluster import members_units
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftctl.cluster.change_reports import report
 from tests.raftctl.ha.units_cluster import cluster
 from tests.support import canned
@@ -31,7 +31,7 @@ def removals(fake_node, cluster):
 
 
 def test_units_move_before_their_member_is_removed(raftctl, cluster, removals):
-    cluster.units["held.service"] = [("node1", Status.HELD_SILENT), ("node2", "waits")]
+    cluster.units["held.service"] = [("node1", QueueStatus.HELD_SILENT), ("node2", "waits")]
     cluster.units["alone.service"] = [("node1", "runs")]
     assert "app.service is on node1" in raftctl("members", "remove", "node1", "--dry-run").text
     assert (cluster.keys, removals) == ({}, [])
@@ -106,7 +106,7 @@ def test_a_change_does_not_wait_if_it_would_delay_no_failover(
     raftctl, fake_node, cluster, removals, dead_holder, case
 ):
     if case == "held":
-        cluster.units["app.service"][0] = ("node3", Status.HELD_SILENT)
+        cluster.units["app.service"][0] = ("node3", QueueStatus.HELD_SILENT)
     elif case == "no standby":
         del cluster.units["app.service"][1]
     elif case == "refused":

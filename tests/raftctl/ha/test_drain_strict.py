@@ -11,7 +11,7 @@ from raftd.ha.jobs import history
 from raftd.workloads import services
 from raftd.workloads.jobs import Run
 from raftd.workloads.services import Move
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftctl.ha.units_cluster import Cluster, poll_in_virtual_time
 from tests.support import canned
 
@@ -52,7 +52,7 @@ def test_a_strict_drain_warns_if_the_node_may_not_come_back(raftctl, fake_node, 
 
 
 def test_only_a_strict_drain_fails_and_the_node_stays_drained(raftctl, cluster):
-    cluster.units["db.service"] = [("node1", "runs"), ("node2", Status.UNFIT)]
+    cluster.units["db.service"] = [("node1", "runs"), ("node2", QueueStatus.UNFIT)]
     result = raftctl(*STRICT)
     assert (result.code, "safe to stop" in result.text) == (6, False)
     assert "not safe to stop: db.service is still on node1" in result.err
@@ -63,16 +63,16 @@ def test_only_a_strict_drain_fails_and_the_node_stays_drained(raftctl, cluster):
 @pytest.mark.parametrize(
     ("queue", "move", "why"),
     [
-        ({"node1": Status.HELD, "node2": "waits"}, Move(), "is in maintenance mode on node1"),
+        ({"node1": QueueStatus.HELD, "node2": "waits"}, Move(), "is in maintenance mode on node1"),
         ({"node2": FAILED}, LEFT, f"on node2 {FAILED}"),
         ({"node2": "waits"}, LEFT, "is starting or stopping on node2"),
-        ({"node2": Status.AILING}, ARRIVED, f"on node2 {Status.AILING}"),
+        ({"node2": QueueStatus.AILING}, ARRIVED, f"on node2 {QueueStatus.AILING}"),
         ({"node2": FAILED, "node1": "waits"}, UNRELATED, f"on node2 {FAILED}"),
         ({"node4": "runs"}, LEFT, "may be down, because its agent on node4 does not respond"),
         ({}, LEFT, "has no agent on any host"),
         ({}, ARRIVED, ""),
         ({"node2": "runs", "node1": "waits"}, ARRIVED, ""),
-        ({"node2": Status.HELD_STOPPED, "node1": "waits"}, ARRIVED, ""),
+        ({"node2": QueueStatus.HELD_STOPPED, "node1": "waits"}, ARRIVED, ""),
     ],
 )
 def test_a_repeated_drain_examines_the_services_that_have_left(raftctl, cluster, queue, move, why):

@@ -20,7 +20,7 @@ from raftd.ha.local import files, settings
 from raftd.ha.local.host import Host
 from raftd.ha.systemd.unit import Unit, full_name, read, service_for
 from raftd.workloads.keys import DRAINED, MOVES, place_of
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftctl.conftest import Raftctl
 from tests.support.fake_daemon import FakeDaemon
 from tests.support.key_store import KeyStore
@@ -210,7 +210,7 @@ def store(daemon: FakeDaemon) -> KeyStore:
     """node1 has the lock with lease 1, and node2 waits with lease 2."""
     store = KeyStore(daemon)
     for lease in (1, 2):
-        store.set(place_of("app.service", lease), Status.WAITS)
+        store.set(place_of("app.service", lease), QueueStatus.WAITS)
     return store
 
 
@@ -225,7 +225,7 @@ class Held(QueuePlace):
     _lock_request = None
 
     def __init__(self) -> None:
-        self.state = Status.WAITS
+        self.state = QueueStatus.WAITS
 
     @property
     def lease(self) -> int:
@@ -248,13 +248,13 @@ def test_the_holder_finds_its_successor_in_the_store(store, queue, move_request,
     for node in drained:
         store.set(DRAINED + node, "")
     placement = queue.placement(Held(), uses_preferences=False)
-    assert placement.successor(1, Status.WAITS, is_last_resort=False) == expected
+    assert placement.successor(1, QueueStatus.WAITS, is_last_resort=False) == expected
 
 
 def test_a_new_state_is_written_once(store: KeyStore, queue: Queue) -> None:
     before = store.revision
-    queue.publish_status(Held(), Status.WAITS)
+    queue.publish_status(Held(), QueueStatus.WAITS)
     assert store.revision == before
-    queue.publish_status(Held(), Status.RUNS)
+    queue.publish_status(Held(), QueueStatus.RUNS)
     place = store.item(place_of("app.service", 1))
-    assert (place.value.decode(), place.lease, store.revision) == (Status.RUNS, 1, before + 1)
+    assert (place.value.decode(), place.lease, store.revision) == (QueueStatus.RUNS, 1, before + 1)

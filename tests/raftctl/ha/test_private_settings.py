@@ -13,7 +13,7 @@ from raftd.ha.provision import visible
 from raftd.ha.provision.own_files import OwnFiles
 from raftd.workloads import agents
 from raftd.workloads.keys import place_of, report_of
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.provision.conftest import own
 from tests.raftd.ha.provision.setups import apply, ask, elected
 from tests.raftd.ha.unit_graph import APP, IP, graph
@@ -46,7 +46,7 @@ def report(store, name, lease):
     chosen = settings.load(name)
     fence = agents.FENCE_ON if chosen.margins.fences else ""
     own_report = agents.Report(fence=fence, in_effect=in_effect(chosen, [name]))
-    store.set(place_of(name, lease), Status.WAITS)
+    store.set(place_of(name, lease), QueueStatus.WAITS)
     store.set(report_of(name, lease), agents.encode(own_report))
 
 

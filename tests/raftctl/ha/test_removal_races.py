@@ -18,7 +18,7 @@ from raftd.workloads.keys import (
     needs_of,
     place_of,
 )
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.provision.conftest import own
 from tests.raftd.ha.unit_graph import APP, IP, graph
 from tests.support import canned
@@ -26,7 +26,7 @@ from tests.support.key_store import KeyStore
 
 __all__ = ["own"]
 RECORD, PREFERENCE = SERVICES + APP, PREFERENCES + APP
-PART = f"{Status.PART}web.target"
+PART = f"{QueueStatus.PART}web.target"
 CHANGES = {
     "move": (MOVES + IP, "node3"),
     "hold": (HOLDS + IP, "{}"),
@@ -55,7 +55,7 @@ def remove(unit):
 
 
 def elect(store):
-    store.set(place_of(APP, 2), Status.WAITS)
+    store.set(place_of(APP, 2), QueueStatus.WAITS)
 
 
 def test_forget_keeps_the_records_of_a_unit_whose_agent_has_just_started(raftctl, store):
@@ -102,8 +102,8 @@ def test_the_last_removal_deletes_the_rest_if_an_agent_has_just_deleted_a_record
 @pytest.mark.parametrize("change", [None, *CHANGES])
 def test_the_holder_requests_no_move_after_a_concurrent_change(store, monkeypatch, change):
     monkeypatch.setattr(removing, "polls", lambda: range(1))
-    store.set(place_of(IP, 1), Status.RUNS)
-    store.set(place_of(IP, 2), Status.WAITS)
+    store.set(place_of(IP, 1), QueueStatus.RUNS)
+    store.set(place_of(IP, 2), QueueStatus.WAITS)
     if change:
         store.before_transaction(lambda: store.set(*CHANGES[change]))
     with pytest.raises(Failure, match="no standby has taken"):

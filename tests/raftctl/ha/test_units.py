@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftctl.conftest import Golden, Raftctl
 from tests.raftctl.ha.units_cluster import Cluster, cluster
 from tests.support import canned
@@ -147,10 +147,17 @@ def test_a_cluster_without_units_needs_no_quorum_for_a_drain(
 
 
 def test_a_held_unit_is_listed_once_and_cannot_be_moved(raftctl, cluster):
-    queue = [("node1", Status.HELD_SILENT), ("node2", "waits"), ("node1", Status.HELD_STOPPED)]
-    cluster.units = {"app.service": queue, "part.service": [("node1", f"{Status.PART}app.service")]}
+    queue = [
+        ("node1", QueueStatus.HELD_SILENT),
+        ("node2", "waits"),
+        ("node1", QueueStatus.HELD_STOPPED),
+    ]
+    cluster.units = {
+        "app.service": queue,
+        "part.service": [("node1", f"{QueueStatus.PART}app.service")],
+    }
     found = json.loads(raftctl("units", "-o", "json").text)
-    assert (found["state"], found["held"]) == (Status.HELD_STOPPED, True)
+    assert (found["state"], found["held"]) == (QueueStatus.HELD_STOPPED, True)
     standby = {"node": "node2", "state": "waits", "works": True, "confirmed": True}
     assert found["standbys"] == [standby]
     result = raftctl("units", "move", "app", "node2")

@@ -8,7 +8,7 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.cluster import survey
 from raftd.workloads import preferences
 from raftd.workloads.preferences import Preference
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftctl.ha.units_cluster import cluster
 from tests.support import canned
 
@@ -73,12 +73,12 @@ def test_a_drain_that_holds_up_a_failback_is_reported(raftctl, cluster, fake_nod
     assert hint in raftctl("status").text
     checked = raftctl("status", "--check")
     assert (checked.code, checked.text.endswith(f"; node2 is drained; {hint}\n")) == (0, True)
-    cluster.units["app.service"][1] = ("node2", Status.UNFIT)
+    cluster.units["app.service"][1] = ("node2", QueueStatus.UNFIT)
     assert hint not in raftctl("status").text
 
 
 def test_a_standby_that_cannot_start_is_not_eligible(raftctl, cluster):
-    cluster.units["app.service"][1] = ("node2", f"{Status.CANNOT_START}app.service is masked")
+    cluster.units["app.service"][1] = ("node2", f"{QueueStatus.CANNOT_START}app.service is masked")
     assert listed(raftctl)["next"] is None
     result = raftctl("units", "move", "app", "node2")
     assert (result.code, "masked" in result.err, cluster.keys) == (6, True, {})

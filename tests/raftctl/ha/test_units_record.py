@@ -7,7 +7,7 @@ import pytest
 from raftctl.commands.ha import units_record
 from raftd.workloads import agents, keys, services
 from raftd.workloads.set_records import DataClaim, Needs
-from raftd.workloads.status import VETOED, Status
+from raftd.workloads.status import VETOED, QueueStatus
 from tests.raftctl.clock import Clock
 from tests.raftctl.cluster import change_reports
 from tests.support import canned
@@ -17,7 +17,7 @@ UNIT = "app.service"
 MOUNT = "srv-data.mount"
 NEEDS = Needs({MOUNT: "1234"}, ("fence",), ("192.0.2.10",), ("/var/lib/app",))
 CLAIM = DataClaim("node3", "machine3", "cluster", lease=3, in_use=(MOUNT,))
-WAITING = f"{Status.CANNOT_START}{VETOED}node3 may still use {MOUNT}"
+WAITING = f"{QueueStatus.CANNOT_START}{VETOED}node3 may still use {MOUNT}"
 
 
 class Cluster(KeyStore):
@@ -126,7 +126,7 @@ def test_confirm_off_is_refused_for_another_host(refusal):
 
 def test_confirm_off_is_refused_while_the_hosts_agent_responds(refusal, record, cluster):
     cluster.status = canned.healthy()
-    cluster.enqueue(3, Status.WAITS)
+    cluster.enqueue(3, QueueStatus.WAITS)
     code, message = refusal("--confirm-off", "node3")
     assert (code, "node3 is not off" in message) == (6, True)
     cluster.set_claim(CLAIM._replace(machine="the replaced machine"))
@@ -146,7 +146,7 @@ def test_data_on_needs_the_confirmation_that_the_old_host_is_off(refusal, record
     assert claim == {"node": "node2", "machine_id": "machine2", "known": True, "in_use": []}
 
 
-@pytest.mark.parametrize("state", [Status.RUNS, Status.HELD_STOPPED])
+@pytest.mark.parametrize("state", [QueueStatus.RUNS, QueueStatus.HELD_STOPPED])
 def test_data_on_is_refused_while_another_host_runs_the_set(refusal, cluster, state):
     cluster.set_claim(CLAIM._replace(in_use=()))
     cluster.enqueue(2, state)
@@ -155,7 +155,7 @@ def test_data_on_is_refused_while_another_host_runs_the_set(refusal, cluster, st
 
 
 def test_data_on_is_refused_while_the_claims_host_is_starting_the_set(refusal, cluster):
-    cluster.enqueue(2, Status.WAITS)
+    cluster.enqueue(2, QueueStatus.WAITS)
     cluster.set_claim(DataClaim("node2", "machine2", "cluster", lease=2))
     code, message = refusal("--data-on", "node1")
     assert (code, "is active on node2" in message) == (6, True)
@@ -208,8 +208,8 @@ def test_data_on_is_refused_on_a_host_that_lacks_the_directory(refusal, record, 
 
 @pytest.mark.parametrize("command", [("units", "move", "app", "node1"), ("drain", "node2")])
 def test_a_disk_that_is_also_mounted_elsewhere_prevents_a_planned_move(raftctl, cluster, command):
-    cluster.enqueue(2, Status.RUNS)
-    cluster.enqueue(1, Status.WAITS)
+    cluster.enqueue(2, QueueStatus.RUNS)
+    cluster.enqueue(1, QueueStatus.WAITS)
     report = agents.Report(agents.RUNNING, outside_mounts=("/mnt",))
     cluster.set(keys.report_of(UNIT, 2), agents.encode(report))
     revision = cluster.revision
@@ -219,7 +219,7 @@ def test_a_disk_that_is_also_mounted_elsewhere_prevents_a_planned_move(raftctl, 
 
 
 def test_a_strict_drain_of_the_host_with_the_data_changes_nothing(raftctl, cluster, fake_node):
-    cluster.enqueue(2, Status.RUNS)
+    cluster.enqueue(2, QueueStatus.RUNS)
     cluster.enqueue(1, WAITING)
     report = agents.Report(agents.RUNNING, local_data=NEEDS.local_data)
     cluster.set(keys.report_of(UNIT, 2), agents.encode(report))
@@ -241,7 +241,7 @@ def test_a_veto_follows_the_table_of_units(raftctl):
 def test_a_removal_of_the_holder_prints_how_to_start_the_set(
     raftctl, cluster, fake_node, needs, remedy
 ):
-    cluster.enqueue(2, Status.RUNS)
+    cluster.enqueue(2, QueueStatus.RUNS)
     cluster.set(keys.needs_of(UNIT), json.dumps(needs._asdict()))
     cluster.set_claim(CLAIM._replace(node="node2"))
     fake_node.answers["ChangeMembers"] = change_reports.report()

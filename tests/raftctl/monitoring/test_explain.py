@@ -10,7 +10,7 @@ import pytest
 from raftd.workloads import agents
 from raftd.workloads.keys import BOOTS, place_of, report_of
 from raftd.workloads.services import UNRECORDED, Move, encode
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftctl.monitoring.unit_history import FIRST, KEY, LOCK, serve
 from tests.support import canned
 
@@ -64,9 +64,9 @@ def test_a_failed_check_counts_from_the_last_passing_probe(
     daemon, raftctl, is_service, is_reported
 ):
     fields = {"check": agents.CHECK_FAILS, "last_pass_ms": 8000} if is_reported else {}
-    reason = "has failed (check: status 1)" if is_service else Status.AILING
+    reason = "has failed (check: status 1)" if is_service else QueueStatus.AILING
     changes = [
-        place(7, "a", Status.RUNS if is_service else Status.AILING),
+        place(7, "a", QueueStatus.RUNS if is_service else QueueStatus.AILING),
         report(7, "a", phase=agents.RUNNING, **fields),
         report(7, "a", phase=agents.STOPPING, **fields),
         (KEY, "a", encode(Move("", "a", reason))),
@@ -103,7 +103,7 @@ def test_only_an_expired_lease_shows_that_a_host_was_silent(daemon, raftctl, del
         ((f"{BOOTS}b", "b", "first"), False),
         ((f"{BOOTS}a", "a", "second"), False),
         (place(2, "a", "waits"), False),
-        (place(2, "b", Status.HELD_SILENT), False),
+        (place(2, "b", QueueStatus.HELD_SILENT), False),
     ],
 )
 def test_the_lock_of_a_previous_agent_is_an_ongoing_outage(daemon, raftctl, change, is_down):
@@ -152,7 +152,9 @@ def test_an_outage_lists_the_hosts_whose_check_never_passed(daemon, raftctl, has
     assert text.count(caveat) == text.count("passing check") == (2 if has_wrong_check else 0)
 
 
-@pytest.mark.parametrize(("state", "lengths"), [("waits", ["at least 2.0 s"]), (Status.HELD, [])])
+@pytest.mark.parametrize(
+    ("state", "lengths"), [("waits", ["at least 2.0 s"]), (QueueStatus.HELD, [])]
+)
 def test_the_time_between_a_backup_and_its_restore_is_no_outage(daemon, raftctl, state, lengths):
     serve(daemon, *failover(UNRECORDED, place(7, "a", state), place(7, "", None)))
     explanation = json.loads(raftctl("explain", "web", "-o", "json").text)
@@ -181,8 +183,8 @@ def test_only_an_observation_gives_an_upper_bound(daemon, raftctl, ages, length)
 )
 def test_a_standby_is_blamed_only_for_a_reported_failure(daemon, raftctl, fields, seen, is_blamed):
     key, _, value = written = report(1, "b", **fields)
-    serve(daemon, place(1, "b", Status.UNFIT), written)
-    daemon.answers["Locks"]["claims"][0]["process"] = canned.base64(Status.UNFIT.encode())
+    serve(daemon, place(1, "b", QueueStatus.UNFIT), written)
+    daemon.answers["Locks"]["claims"][0]["process"] = canned.base64(QueueStatus.UNFIT.encode())
     daemon.answers["Range"]["items"].append(canned.item(key.encode(), value.encode()))
     text = " ".join(raftctl("explain", "web").text.split())
     assert seen in text
@@ -201,8 +203,8 @@ def test_a_reset_is_the_cause_unless_it_came_before_the_last_start(daemon, raftc
 
 @pytest.mark.parametrize("is_repaired", [False, True])
 def test_a_standby_is_not_blamed_for_an_obstacle_that_has_gone(daemon, raftctl, is_repaired):
-    obstacle = place(3, "c", f"{Status.CANNOT_START}/usr/bin/web is missing")
-    repair = [place(3, "c", Status.WAITS)] if is_repaired else []
+    obstacle = place(3, "c", f"{QueueStatus.CANNOT_START}/usr/bin/web is missing")
+    repair = [place(3, "c", QueueStatus.WAITS)] if is_repaired else []
     serve(daemon, FIRST, obstacle, *repair, (KEY, "b", encode(Move("b", "a", UNRECORDED))))
     assert ("is missing" in raftctl("explain", "web").text) != is_repaired
 

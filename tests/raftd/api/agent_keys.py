@@ -7,7 +7,7 @@ from raftd.api.api import Api
 from raftd.api.base.access import DAEMON
 from raftd.workloads import agents, keys
 from raftd.workloads.agents import Report
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.api.findings import found
 
 ROOT = {"caller": DAEMON, "timeout": 5}
@@ -18,7 +18,7 @@ class Agent:
     def __init__(self, host):
         self.api, self.lease = Api(host.node, reload=bool), 0
 
-    async def join(self, state=Status.WAITS):
+    async def join(self, state=QueueStatus.WAITS):
         if self.lease:
             await self.api.leases.revoke(self.lease, **ROOT)
         self.lease = (await self.api.leases.grant(86_400_000, **ROOT)).id

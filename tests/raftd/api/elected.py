@@ -140,7 +140,7 @@ class Elected:
         """Stop raftd as systemd does. The agent keeps relying on what it was told."""
         agent = self.agents[name]
         await agent.leases.keep_before_stopping()
-        await agent.host.node.hand_over(2)
+        await agent.host.node.give_up_leadership(2)
         agent.scope.cancel()
         agent.host.scope.cancel()
         await trio.sleep(seconds)

@@ -10,7 +10,7 @@ from raftd.api.api import Api
 from raftd.api.base.access import Caller
 from raftd.api.base.limits import Memory
 from raftd.api.leases import lock_queue
-from raftd.api.leases.sessions import Session
+from raftd.api.leases.sessions import ServedSession
 from raftd.state_machine import pace
 from raftd.state_machine.kv.commands import DeletePrefix, Get, Put, Txn
 from raftd.state_machine.kv.queries import History, decode_query
@@ -114,9 +114,9 @@ async def test_a_handover_wakes_only_the_front_of_the_queue(autojump_clock, tmp_
             sessions.append(await stack.enter_async_context(api.leases.session(**ROOT)))
             stack.enter_context(api.locks.queue(b"L", sessions[-1], b"", caller=Caller(0)))
         await until(lambda: all(each.place for each in sessions))
-        reads, moves, read, move = [], [], node.read, Session.move
+        reads, moves, read, move = [], [], node.read, ServedSession.move
         monkeypatch.setattr(node, "read", lambda *a, **k: reads.append(a) or read(*a, **k))
-        monkeypatch.setattr(Session, "move", lambda *a: moves.append(a) or move(*a))
+        monkeypatch.setattr(ServedSession, "move", lambda *a: moves.append(a) or move(*a))
         await api.leases.revoke(sessions[0].id, **ROOT)
         await trio.sleep(1)
         assert [each.place.before for each in sessions[1:]] == list(range(39))

@@ -8,7 +8,7 @@ import trio
 from raftd.api.base.access import DAEMON
 from raftd.api.leases.locks import RESUME_TIMEOUT
 from raftd.workloads import keys
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.api.agent_keys import ROOT, UNIT, Agent
 from tests.raftd.api.leasing import CALM
 from tests.raftd.node.cluster import running
@@ -24,7 +24,7 @@ async def host(tmp_path):
 
 @pytest.fixture
 async def holder(host):
-    return await Agent(host).join(Status.RUNS)
+    return await Agent(host).join(QueueStatus.RUNS)
 
 
 async def leases_in_queue(agent):
@@ -35,14 +35,14 @@ async def leases_in_queue(agent):
 async def connected(agent):
     """Resume the session of the agent, and its place in the queue."""
     async with agent.api.leases.session(resume=agent.lease, keep=True, **ROOT) as session:
-        with agent.api.locks.queue(LOCK, session, Status.WAITS.encode(), caller=DAEMON):
+        with agent.api.locks.queue(LOCK, session, QueueStatus.WAITS.encode(), caller=DAEMON):
             yield
 
 
 async def test_a_node_dequeues_only_its_own_standbys(tmp_path):
     async with running(tmp_path, 2, raft=CALM) as cluster:
         await cluster.leader()
-        holder = await Agent(cluster["n1"]).join(Status.RUNS)
+        holder = await Agent(cluster["n1"]).join(QueueStatus.RUNS)
         own = await Agent(cluster["n1"]).join()
         remote = await Agent(cluster["n2"]).join()
         own.api.locks.dequeue_dead_standbys(delay=0)
@@ -51,7 +51,7 @@ async def test_a_node_dequeues_only_its_own_standbys(tmp_path):
 
 
 async def test_a_key_on_which_another_set_relies_is_not_dequeued(host, holder):
-    part = await Agent(host).join(f"{Status.PART}other.service")
+    part = await Agent(host).join(f"{QueueStatus.PART}other.service")
     part.api.locks.dequeue_dead_standbys()
     await trio.sleep(RESUME_TIMEOUT + 0.5)
     assert await leases_in_queue(holder) == [holder.lease, part.lease]

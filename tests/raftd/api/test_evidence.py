@@ -23,7 +23,7 @@ from raftd.workloads.agents import (
 )
 from raftd.workloads.fact_codes import AgentFact, Code
 from raftd.workloads.services import Move
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.api.agent_keys import ROOT, UNIT, Agent, of_the_unit
 from tests.raftd.api.findings import found, later
 from tests.raftd.node.cluster import running
@@ -54,7 +54,7 @@ async def test_only_a_long_outage_of_a_service_causes_a_finding(autojump_clock, 
                 phase = CLAIMING
             await queue[0].report(phase, reset_ms=step)  # any change renews the key
             if phase == RUNNING:
-                await queue[0].say(Status.RUNS)
+                await queue[0].say(QueueStatus.RUNS)
             seconds = rng.choice((0, 6, 12, 12, 100))
             later(cluster, seconds)
             leader = (await cluster.leader()).node  # it accepts a jump once the others confirm it
@@ -76,54 +76,54 @@ UNUSED = {"facts": (AgentFact(Code.SETTINGS_NOT_IN_USE, "is not in use"),)}
 NOTIFY = {"facts": (AgentFact(Code.NOTIFY_FAILED, "it timed out"),)}
 CASES = [
     # the reports of holder and standby, the standby's state, the finding and words in it
-    ({}, None, Status.WAITS, None, ""),
-    ({}, {"units": ()}, Status.WAITS, None, ""),
-    ({}, {"units": (UNIT,)}, Status.WAITS, "standby-differs", "on n2: lacks srv.mount"),
-    ({"fence": FENCE_ON}, {}, Status.WAITS, "standby-differs", "lacks fence = true"),
+    ({}, None, QueueStatus.WAITS, None, ""),
+    ({}, {"units": ()}, QueueStatus.WAITS, None, ""),
+    ({}, {"units": (UNIT,)}, QueueStatus.WAITS, "standby-differs", "on n2: lacks srv.mount"),
+    ({"fence": FENCE_ON}, {}, QueueStatus.WAITS, "standby-differs", "lacks fence = true"),
     (
         {"fence": UNFENCED},
         {"fence": FENCE_ON},
-        Status.WAITS,
+        QueueStatus.WAITS,
         "service-unfenced",
         "without the fencing",
     ),
     (
         {"conflicts": (("192.0.2.9", "02:00"),)},
         {},
-        Status.WAITS,
+        QueueStatus.WAITS,
         "address-conflict",
         "02:00 also has",
     ),
-    ({}, UNUSED, Status.WAITS, "service-setup", "on n2: is not in use"),
-    ({}, NOTIFY, Status.WAITS, "notify-failed", "on n2: it timed out"),
-    ({}, {"check": "pending"}, Status.UNFIT, "service-no-standby", "has no result yet"),
-    ({"failed_jobs": ("a.service",)}, {}, Status.WAITS, "side-job-failed", "-u a.service"),
-    (MASKED, {}, Status.WAITS, "service-setup", "a restart would fail"),
+    ({}, UNUSED, QueueStatus.WAITS, "service-setup", "on n2: is not in use"),
+    ({}, NOTIFY, QueueStatus.WAITS, "notify-failed", "on n2: it timed out"),
+    ({}, {"check": "pending"}, QueueStatus.UNFIT, "service-no-standby", "has no result yet"),
+    ({"failed_jobs": ("a.service",)}, {}, QueueStatus.WAITS, "side-job-failed", "-u a.service"),
+    (MASKED, {}, QueueStatus.WAITS, "service-setup", "a restart would fail"),
     (
         {},
         MASKED,
-        f"{Status.CANNOT_START}masked",
+        f"{QueueStatus.CANNOT_START}masked",
         "service-no-standby",
         "systemctl status app.service",
     ),
     (
         {"fence": FENCE_ON},
         {"fence": FENCE_MISSING},
-        f"{Status.CANNOT_START}no keeper",
+        f"{QueueStatus.CANNOT_START}no keeper",
         "service-no-standby",
         "raftd-fence@",
     ),
-    ({}, {}, Status.UNFIT, "service-no-standby", Status.UNFIT),
-    ({}, {"exclusive": True}, Status.UNFIT, None, ""),
-    ({}, CLIENT, Status.WAITS, "service-unprotected", "on n2: app.service runs `docker run`"),
-    (CLIENT, CLIENT, Status.WAITS, "service-unprotected", "on n1, n2: app.service runs"),
+    ({}, {}, QueueStatus.UNFIT, "service-no-standby", QueueStatus.UNFIT),
+    ({}, {"exclusive": True}, QueueStatus.UNFIT, None, ""),
+    ({}, CLIENT, QueueStatus.WAITS, "service-unprotected", "on n2: app.service runs `docker run`"),
+    (CLIENT, CLIENT, QueueStatus.WAITS, "service-unprotected", "on n1, n2: app.service runs"),
 ]
 
 
 async def test_the_reports_of_agents_cause_the_expected_findings(autojump_clock, tmp_path):
     async with running(tmp_path) as cluster:
         await cluster.leader()
-        holder, standby = await Agent(cluster["n1"]).join(Status.RUNS), Agent(cluster["n2"])
+        holder, standby = await Agent(cluster["n1"]).join(QueueStatus.RUNS), Agent(cluster["n2"])
         for ours, theirs, state, code, words in CASES:
             await holder.report(RUNNING, **ours)
             await standby.join(state)
@@ -139,7 +139,7 @@ async def test_the_reports_of_agents_cause_the_expected_findings(autojump_clock,
 async def test_an_agent_of_another_version_is_reported_until_its_reload(autojump_clock, tmp_path):
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
-        holder = await Agent(cluster["n1"]).join(Status.RUNS)
+        holder = await Agent(cluster["n1"]).join(QueueStatus.RUNS)
         await holder.report(RUNNING)
         standby = await Agent(cluster["n2"]).join()
         assert not await found(leader), "a new agent has not reported yet"
@@ -158,7 +158,7 @@ async def test_a_report_from_an_earlier_boot_does_not_count_as_a_running_service
     async with running(tmp_path, 1) as cluster:
         host = await cluster.leader()
         await host.put(f"{keys.BOOTS}n1", "earlier")
-        await (await Agent(host).join(Status.RUNS)).report(RUNNING, boot="a")
+        await (await Agent(host).join(QueueStatus.RUNS)).report(RUNNING, boot="a")
         assert not await of_the_unit(host)
         for boot, expected in (("b", ["service-down"]), ("a", [])):
             await host.put(f"{keys.BOOTS}n1", boot)
@@ -170,8 +170,8 @@ async def test_a_report_from_an_earlier_boot_does_not_count_as_a_running_service
 async def test_a_held_set_whose_host_is_gone_is_down(autojump_clock, tmp_path):
     async with running(tmp_path) as cluster:
         asked, (host, _) = await cluster.leader(), await cluster.followers()
-        agent = await Agent(host).join(Status.HELD)
-        await Agent(host).join(Status.HELD_SILENT)
+        agent = await Agent(host).join(QueueStatus.HELD)
+        await Agent(host).join(QueueStatus.HELD_SILENT)
         assert list(await of_the_unit(asked)) == ["service-held"]
         await agent.api.leases.revoke(agent.lease, **ROOT)
         assert list(await of_the_unit(asked)) == ["service-held"]
@@ -198,10 +198,10 @@ async def test_the_status_needs_no_more_queries_for_more_units(autojump_clock, t
     """Each query waits 0.1 s for its thread, as on a busy host."""
     async with running(tmp_path, 1) as cluster:
         host = await cluster.leader()
-        agent, plain = await Agent(host).join(Status.RUNS), host.offload
+        agent, plain = await Agent(host).join(QueueStatus.RUNS), host.offload
         units = [f"unit{number}.service" for number in range(12)]
         for unit in units:
-            await agent._put(keys.place_of(unit, agent.lease), Status.RUNS)
+            await agent._put(keys.place_of(unit, agent.lease), QueueStatus.RUNS)
             await host.put(keys.SERVICES + unit, services.encode(Move("n1", "n2", "has failed")))
         for other in ("raftd/units", "raftd/units-old/app.service", "mine"):
             await agent._put(f"{other}/{agent.lease:x}", "has failed")
@@ -241,7 +241,7 @@ async def test_an_outage_stays_a_finding_until_the_next_start_has_ended(
     rng = random.Random(seed)
     async with running(tmp_path, 1) as cluster:
         host = await cluster.leader()
-        agent = await Agent(host).join(Status.RUNS)
+        agent = await Agent(host).join(QueueStatus.RUNS)
         await agent.report(RUNNING)
         for is_orderly, gap_s in rng.sample([(a, b) for a in (False, True) for b in (1, 25)], 4):
             if is_orderly:
@@ -253,7 +253,7 @@ async def test_an_outage_stays_a_finding_until_the_next_start_has_ended(
                 await agent.report(phase)
                 expected = [] if is_orderly and gap_s < 20 else ["service-slow"]
                 assert list(await of_the_unit(host)) == expected
-            await agent.say(Status.RUNS)
+            await agent.say(QueueStatus.RUNS)
             await agent.report(RUNNING)
             assert not await of_the_unit(host)
 
@@ -264,7 +264,7 @@ async def test_a_set_that_may_not_have_served_stays_a_finding_while_it_changes(
 ):
     async with running(tmp_path, 1) as cluster:
         host = await cluster.leader()
-        agent = await Agent(host).join(Status.RUNS)
+        agent = await Agent(host).join(QueueStatus.RUNS)
         for before, expected in (
             ({"phase": RUNNING}, []),
             ({"phase": RUNNING, "units": (UNIT,)}, ["service-slow"]),

@@ -10,14 +10,14 @@ from raftd.api.api import Api
 from raftd.workloads import keys
 from raftd.workloads.agents import RUNNING, WAITING
 from raftd.workloads.set_records import DataClaim, Needs
-from raftd.workloads.status import VETOED, Status
+from raftd.workloads.status import VETOED, QueueStatus
 from tests.raftd.api.agent_keys import ROOT, UNIT, Agent, of_the_unit
 from tests.raftd.api.findings import found
 from tests.raftd.node.cluster import running
 
 pytestmark = pytest.mark.usefixtures("free_mib")
 DATA = Needs(local_data=("/var/lib/app",))
-VETO = f"{Status.CANNOT_START}{VETOED}its data is on n1"
+VETO = f"{QueueStatus.CANNOT_START}{VETOED}its data is on n1"
 
 
 @asynccontextmanager
@@ -30,7 +30,7 @@ async def service(tmp_path, needs, standby_state, in_use=()):
         async def put(key, value):
             await api.store.put(key.encode(), value.encode(), 0, **ROOT)
 
-        holder = await Agent(cluster["n1"]).join(Status.RUNS)
+        holder = await Agent(cluster["n1"]).join(QueueStatus.RUNS)
         standby = await Agent(cluster["n2"]).join(standby_state)
         await holder.report(RUNNING, machine="1", boot="first")
         await standby.report(WAITING, machine="2")
@@ -54,7 +54,7 @@ async def test_local_data_blocks_only_the_reboot_of_its_host(autojump_clock, tmp
 
 
 async def test_unrecorded_data_is_reported_only_for_a_holder_of_0_7(autojump_clock, tmp_path):
-    async with service(tmp_path, Needs(), Status.WAITS) as app:
+    async with service(tmp_path, Needs(), QueueStatus.WAITS) as app:
         await app.holder.report(RUNNING, machine="1", local_data=DATA.local_data)
         assert await of_the_unit(app.n1) == {}
         await app.holder.report(RUNNING, local_data=DATA.local_data)
@@ -78,7 +78,9 @@ async def test_two_local_disks_at_one_mount_point_are_local_data(autojump_clock,
 
 
 async def test_an_unfenced_disk_is_reported_until_its_risk_is_accepted(autojump_clock, tmp_path):
-    async with service(tmp_path, DATA.accepting(["local-data"]), Status.WAITS, ("a.mount",)) as app:
+    async with service(
+        tmp_path, DATA.accepting(["local-data"]), QueueStatus.WAITS, ("a.mount",)
+    ) as app:
         findings = await of_the_unit(app.n1)
         assert set(findings) == {"service-manual-failover"}
         assert "--fence" in findings["service-manual-failover"].cause
@@ -88,7 +90,7 @@ async def test_an_unfenced_disk_is_reported_until_its_risk_is_accepted(autojump_
 
 
 async def test_an_agent_that_ignores_the_record_cannot_be_muted(autojump_clock, tmp_path):
-    async with service(tmp_path, DATA, Status.WAITS) as app:
+    async with service(tmp_path, DATA, QueueStatus.WAITS) as app:
         await app.standby.report(WAITING)
         finding = (await of_the_unit(app.n1))["service-setup"]
         assert ("the agent on n2" in finding.cause, finding.never_muted) == (True, True)

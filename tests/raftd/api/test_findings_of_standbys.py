@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from raftd.workloads.agents import RUNNING, WAITING
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.api.agent_keys import Agent, of_the_unit
 from tests.raftd.node.cluster import running
 
@@ -23,13 +23,17 @@ async def test_only_a_service_without_any_standby_cannot_fail_over(tmp_path):
             assert no_standby.blocks_reboot
             return no_standby.cause
 
-        await Agent(leader).join(Status.RUNS)
+        await Agent(leader).join(QueueStatus.RUNS)
         assert "cannot fail over" in await cause()
         standby = await Agent(other).join()
-        for state in (f"{Status.BROKEN}it has failed", Status.UNFIT, "has failed (exit-code)"):
+        for state in (
+            f"{QueueStatus.BROKEN}it has failed",
+            QueueStatus.UNFIT,
+            "has failed (exit-code)",
+        ):
             await standby.say(state)
             assert "may fail, because no standby is eligible" in await cause()
-        await standby.say(Status.WAITS)
+        await standby.say(QueueStatus.WAITS)
         cluster.network.isolate(leader.name, [other.name])
         await trio.sleep(4)
         assert f"may fail, because there is no response from {other.name}" in await cause()
@@ -46,20 +50,22 @@ async def test_only_a_working_holder_whose_standbys_all_fail_the_preflight_must_
         holder, *standbys = [await Agent(host).join() for host in hosts]
         outcomes = set()
         for _ in range(25):
-            holder_status = chance.choice([Status.RUNS, Status.RUNS, Status.AILING])
+            holder_status = chance.choice([QueueStatus.RUNS, QueueStatus.RUNS, QueueStatus.AILING])
             await holder.say(holder_status)
             await holder.report(RUNNING)
             failing, promising = [], []
             for host, standby in zip(hosts[1:], standbys, strict=True):
-                status = chance.choice([Status.WAITS, Status.WAITS, f"{Status.BROKEN}it failed"])
+                status = chance.choice(
+                    [QueueStatus.WAITS, QueueStatus.WAITS, f"{QueueStatus.BROKEN}it failed"]
+                )
                 failure = chance.choice(["", "status 1"])
                 await standby.say(status)
                 await standby.report(WAITING, preflight_failure=failure)
                 if failure:
                     failing.append(host.name)
-                elif status == Status.WAITS:
+                elif status == QueueStatus.WAITS:
                     promising.append(host.name)
-            is_pinned = holder_status is Status.RUNS and bool(failing) and not promising
+            is_pinned = holder_status is QueueStatus.RUNS and bool(failing) and not promising
             outcomes.add(is_pinned)
             for host in hosts:
                 finding = (await of_the_unit(host)).get("preflight-failed")

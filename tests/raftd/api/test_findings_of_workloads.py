@@ -13,26 +13,26 @@ from raftd.errors import NotPermitted
 from raftd.state_machine.kv.locks import key_of
 from raftd.workloads import keys, reboots
 from raftd.workloads.keys import SERVICES
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.api.findings import found, health, later
 from tests.raftd.node.cluster import NOON, running
 
 pytestmark = pytest.mark.usefixtures("free_mib")
-BROKEN = f"{Status.BROKEN}has failed"
+BROKEN = f"{QueueStatus.BROKEN}has failed"
 ROOT = {"caller": DAEMON, "timeout": 5}
 UNITS = {
     # the states on n1, n2 and n3; the finding; whether it keeps n1 from rebooting
-    "fine": ((Status.RUNS, Status.WAITS), None, False),
-    "starting": ((Status.WAITS, Status.WAITS), None, False),
-    "part": ((f"{Status.PART}fine",), None, False),
+    "fine": ((QueueStatus.RUNS, QueueStatus.WAITS), None, False),
+    "starting": ((QueueStatus.WAITS, QueueStatus.WAITS), None, False),
+    "part": ((f"{QueueStatus.PART}fine",), None, False),
     "abandoned": ((), "service-down", False),
     "failed": ((BROKEN, BROKEN), "service-down", False),
-    "retried": ((Status.WAITS, BROKEN), "service-down", False),
-    "ailing": ((Status.AILING, Status.WAITS), "service-ailing", False),
-    "alone": ((Status.RUNS,), "service-no-standby", True),
-    "unfit": ((Status.RUNS, Status.UNFIT, BROKEN), "service-no-standby", True),
-    "one-broken": ((Status.RUNS, BROKEN, Status.WAITS), "standby-broken", False),
-    "held": ((Status.HELD_SILENT, Status.WAITS), "service-held", True),
+    "retried": ((QueueStatus.WAITS, BROKEN), "service-down", False),
+    "ailing": ((QueueStatus.AILING, QueueStatus.WAITS), "service-ailing", False),
+    "alone": ((QueueStatus.RUNS,), "service-no-standby", True),
+    "unfit": ((QueueStatus.RUNS, QueueStatus.UNFIT, BROKEN), "service-no-standby", True),
+    "one-broken": ((QueueStatus.RUNS, BROKEN, QueueStatus.WAITS), "standby-broken", False),
+    "held": ((QueueStatus.HELD_SILENT, QueueStatus.WAITS), "service-held", True),
 }
 
 

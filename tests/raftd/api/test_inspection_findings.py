@@ -3,7 +3,7 @@
 import pytest
 
 from raftd.workloads.agents import RESTARTING, RUNNING, WAITING
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.api.agent_keys import Agent, of_the_unit
 from tests.raftd.node.cluster import running
 
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.usefixtures("free_mib")
 async def test_both_findings_need_a_standby_and_the_current_holder(autojump_clock, tmp_path):
     async with running(tmp_path) as cluster:
         host = await cluster.leader()
-        holder = await Agent(cluster["n1"]).join(Status.RUNS)
+        holder = await Agent(cluster["n1"]).join(QueueStatus.RUNS)
         facts = {"local_data": ("/var/lib/app",), "controls": ("192.0.2.10 192.0.2.1", "")}
         await holder.report(RUNNING, **facts)
         assert set(await of_the_unit(host)) == {"service-no-standby"}

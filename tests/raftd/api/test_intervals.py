@@ -9,7 +9,7 @@ import trio
 from raftd import errors
 from raftd.api.api import Api
 from raftd.api.kv import trimming
-from raftd.api.kv.revisions import Change
+from raftd.api.kv.revisions import WatchUpdate
 from raftd.errors import Code
 from raftd.state_machine import features
 from raftd.state_machine.kv import selecting
@@ -183,7 +183,7 @@ async def test_progress_is_reported_as_soon_as_it_is_true(autojump_clock, tmp_pa
             for pause in 0, 0.2:
                 nursery.start_soon(ask, pause)
                 with trio.fail_after(0.5):
-                    assert await watch.next() == Change(api.intervals.revision)
+                    assert await watch.next() == WatchUpdate(api.intervals.revision)
 
 
 async def test_leases_with_chosen_or_random_ids_report_their_remaining_ttl(

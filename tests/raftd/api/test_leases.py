@@ -15,7 +15,7 @@ from raftd import errors
 from raftd.api.base.access import Caller
 from raftd.api.leases import renewer
 from raftd.api.leases.leases import SESSION_TTL_MS
-from raftd.api.leases.sessions import LeaseValidity, Session
+from raftd.api.leases.sessions import LeaseValidity, ServedSession
 from raftd.node.peers.peers import AnyMessage
 from raftd.scheduler.future import Future
 from raftd.wire.client_messages import KeepAliveRequest, KeepAliveResponse
@@ -280,13 +280,13 @@ async def test_many_sessions_are_notified_in_batches(
         def before_io_wait(self, timeout: float) -> None:
             told.append(0)
 
-    renew = Session.renew
+    renew = ServedSession.renew
 
-    def counted(session: Session, sent: float, grace: float) -> None:
+    def counted(session: ServedSession, sent: float, grace: float) -> None:
         told[-1] += 1
         renew(session, sent, grace)
 
-    monkeypatch.setattr(Session, "renew", counted)
+    monkeypatch.setattr(ServedSession, "renew", counted)
     trio.lowlevel.add_instrument(Turns())
     async with running(tmp_path, 1) as cluster, AsyncExitStack() as stack:
         leases = leases_of(await cluster.leader())

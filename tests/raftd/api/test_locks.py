@@ -21,7 +21,7 @@ from raftd.api.kv.watches import Watches
 from raftd.api.leases.leases import FILE_INTERVAL, SESSION_TTL_MS, Leases
 from raftd.api.leases.locks import Locks
 from raftd.api.leases.session_files import SessionFiles
-from raftd.api.leases.sessions import Session
+from raftd.api.leases.sessions import ServedSession
 from raftd.scheduler.future import Future
 from raftd.state_machine.kv.commands import Compare, Put, Txn
 from raftd.state_machine.kv.queries import Query, Queue
@@ -43,7 +43,7 @@ async def queueing(
     has_left: Callable[[], bool] = lambda: True,
     holders: int = 1,
     process: bytes = b"7 job",
-) -> AsyncIterator[Session]:
+) -> AsyncIterator[ServedSession]:
     """A client on this host that wants the lock."""
     leases = leases_of(host)
     async with leases.session(
@@ -53,7 +53,7 @@ async def queueing(
             yield session
 
 
-async def place(session: Session) -> int:
+async def place(session: ServedSession) -> int:
     """How many are before it, as soon as that is known."""
     await until(lambda: session.place is not None)
     assert session.place is not None

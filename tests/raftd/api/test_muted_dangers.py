@@ -8,7 +8,7 @@ from raftd.findings import Fact
 from raftd.workloads import disks
 from raftd.workloads.agents import RUNNING, WAITING
 from raftd.workloads.fact_codes import CODES, AgentFact
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.api.agent_keys import Agent, of_the_unit
 from tests.raftd.api.findings import found
 from tests.raftd.ha.disk_host import IN_SYNC, RECORD
@@ -61,7 +61,7 @@ async def test_a_mute_hides_only_the_harmless_warnings_of_agents(tmp_path):
     dice = random.Random(1)
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
-        holder = await Agent(cluster["n1"]).join(Status.RUNS)
+        holder = await Agent(cluster["n1"]).join(QueueStatus.RUNS)
         standby = await Agent(cluster["n2"]).join()
         for code in ("service-setup", "service-unprotected", "notify-failed"):
             await leader.put(f"raftd/mutes/{code}", PERMANENT)

@@ -9,7 +9,7 @@ import trio
 from raftd.api.auth.publishing import publish_node
 from raftd.raft.changes import AddMember, DemoteMember, RemoveMember
 from raftd.workloads.agents import RUNNING
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.api.agent_keys import ROOT, UNIT, Agent, of_the_unit
 from tests.raftd.api.findings import found
 from tests.raftd.node.cluster import running
@@ -39,7 +39,7 @@ async def test_replacing_a_dead_host_neither_hides_nor_invents_an_outage(
         dead, *survivors = rng.sample(cluster.names, 3)
         order = [dead, *survivors] if is_holder else [*survivors, dead]
         queue = {name: await Agent(cluster[name]).join() for name in order}
-        await queue[order[0]].say(Status.RUNS)
+        await queue[order[0]].say(QueueStatus.RUNS)
         await queue[order[0]].report(RUNNING, boot="old")
         await cluster.crash(dead)
         await check(is_certain=False)
@@ -59,6 +59,6 @@ async def test_replacing_a_dead_host_neither_hides_nor_invents_an_outage(
         await new.join()
         await check()
         await new.api.leases.revoke(queue[dead].lease, **ROOT)
-        await queue[survivors[0]].say(Status.RUNS)
+        await queue[survivors[0]].say(QueueStatus.RUNS)
         assert not await of_the_unit(leader)
         nursery.cancel_scope.cancel()

@@ -3,7 +3,7 @@
 import trio
 
 from raftd.api.base.access import Caller
-from raftd.api.leases.sessions import LeaseValidity, Session
+from raftd.api.leases.sessions import LeaseValidity, ServedSession
 from tests.raftd.api.leasing import leases_of
 from tests.raftd.node.cluster import running
 
@@ -18,7 +18,7 @@ async def test_etcd_clients_are_told_the_whole_ttl(autojump_clock, tmp_path):
 
 def test_a_session_is_renewed_early_enough_to_leave_the_same_time_to_stop():
     for is_direct in (False, True):
-        session = Session(LeaseValidity.since(100, 1, 60_000, is_direct=is_direct))
+        session = ServedSession(LeaseValidity.since(100, 1, 60_000, is_direct=is_direct))
         assert session.until_ms - session.due_ms == 48_000
         session.renew(110)
         assert session.until_ms - session.due_ms == 48_000

@@ -10,7 +10,7 @@ from raftd.ha.local.files import Files
 from raftd.ha.systemd.unit_set import SetUnit
 from raftd.workloads import disks, keys
 from raftd.workloads.disk_users import AT_START, ON_DEMAND
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.disk_host import ALONE, FROZEN, KEY, ME, PEER, RECORD, host
 
 __all__ = ["host"]
@@ -124,7 +124,7 @@ def test_separate_keeps_the_entry_if_the_set_takes_the_disk_during_the_confirmat
     host.put(ENTRY, AT_START)
 
     def confirm(_loss):
-        host.put(keys.place_of(DISK, 1), f"{Status.PART}{APP}")
+        host.put(keys.place_of(DISK, 1), f"{QueueStatus.PART}{APP}")
 
     with pytest.raises(Failure, match="is using shop"):
         separating.separate(store, APP, confirm)

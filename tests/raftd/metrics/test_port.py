@@ -15,7 +15,7 @@ from raftd.setting_table import InvalidSetting
 from raftd.state_machine.kv.locks import key_of
 from raftd.workloads import disks
 from raftd.workloads.keys import UNITS
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.api.conftest import free_mib  # noqa: F401
 from tests.raftd.etcd.virtual import served
 from tests.raftd.ha.disk_host import RECORD
@@ -65,7 +65,11 @@ async def test_every_metric_has_a_value_and_no_keys(autojump_clock, tmp_path):
         await etcd.call("Put", key=b"raftd/secret")
         await etcd.begin("Watch", {"create_request": {"key": b"secret"}})
         lease = (await api.leases.grant(600_000, **ROOT)).id
-        for unit, state in {"a": Status.RUNS, "b": Status.HELD, "c": Status.HELD_STOPPED}.items():
+        for unit, state in {
+            "a": QueueStatus.RUNS,
+            "b": QueueStatus.HELD,
+            "c": QueueStatus.HELD_STOPPED,
+        }.items():
             key = key_of(f"{UNITS}{unit}".encode(), lease)
             await api.store.put(key, state.encode(), lease, **ROOT)
         for job in ('a"\\b', "\x1b[2J\n"):

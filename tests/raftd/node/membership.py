@@ -4,14 +4,19 @@ from __future__ import annotations
 
 from raftd.raft.changes import (
     AddMember,
-    Change,
+    MembershipChange,
 )
 from raftd.reports import ChangeReport
 from tests.raftd.node.cluster import Cluster, Host, until
 
 
 async def change(
-    host: Host, what: Change, *, dry_run: bool = False, force: bool = False, timeout: float = 5.0
+    host: Host,
+    what: MembershipChange,
+    *,
+    dry_run: bool = False,
+    force: bool = False,
+    timeout: float = 5.0,
 ) -> ChangeReport:
     return await host.node.change_members(what, dry_run=dry_run, force=force, timeout=timeout)
 

@@ -7,8 +7,8 @@ import pytest
 from raftd.node.admin.assessment import assess
 from raftd.raft.changes import (
     AddMember,
-    Change,
     DemoteMember,
+    MembershipChange,
     PromoteMember,
     RemoveMember,
     ReplaceMember,
@@ -49,7 +49,7 @@ def led(voters: int = 3, dead: tuple[str, ...] = (), learners: tuple[str, ...] =
     ],
 )
 def test_the_report_has_the_tolerated_failures_before_and_after_the_change(
-    voters: int, dead: tuple[str, ...], change: Change, may_fail: tuple[int, int]
+    voters: int, dead: tuple[str, ...], change: MembershipChange, may_fail: tuple[int, int]
 ) -> None:
     network = led(voters, dead)
     report = assess(network["n1"].state, network.now, change)
@@ -69,7 +69,7 @@ def test_the_report_has_the_tolerated_failures_before_and_after_the_change(
     ],
 )
 def test_a_change_that_would_lose_the_quorum_is_refused_but_can_be_forced(
-    voters: int, dead: tuple[str, ...], change: Change
+    voters: int, dead: tuple[str, ...], change: MembershipChange
 ) -> None:
     """An operator may insist: a host may be about to come back."""
     network = led(voters, dead)
@@ -91,7 +91,7 @@ def test_a_change_during_another_change_cannot_be_forced() -> None:
 @pytest.mark.parametrize(
     "change", [AddMember("n9", "ipc:///srv/n9"), SetAddress("n2", "ipc:///srv/n2")]
 )
-def test_a_unix_socket_among_tcp_addresses_cannot_be_forced(change: Change) -> None:
+def test_a_unix_socket_among_tcp_addresses_cannot_be_forced(change: MembershipChange) -> None:
     network = led()
     report = assess(network["n1"].state, network.now, change)
     assert (report.refused or "").startswith("ipc:// addresses work only within one host")
@@ -129,7 +129,7 @@ def test_a_dry_run_changes_nothing() -> None:
 @pytest.mark.parametrize(
     "change", [PromoteMember("n2"), DemoteMember("n4"), SetAddress("n2", "tcp://n2.test:1")]
 )
-def test_a_change_without_an_effect_is_reported_as_already_done(change: Change) -> None:
+def test_a_change_without_an_effect_is_reported_as_already_done(change: MembershipChange) -> None:
     network = led(learners=("n4",))
     state = network["n1"].state
     assert assess(state, network.now, change).already

@@ -200,7 +200,7 @@ async def test_the_leader_appends_nothing_that_is_meant_for_another_term(
 ) -> None:
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
-        await leader.node.hand_over(timeout=5)
+        await leader.node.give_up_leadership(timeout=5)
         leader = await cluster.leader()
         term = leader.node.core.state.current_term + difference
         answer = await ask(cluster, ForwardRequest(term, RUN, 1, (put(b"a"),)))

@@ -12,7 +12,7 @@ from raftd.wire.client_messages import Handover
 from raftd.workloads import services
 from raftd.workloads.keys import HOLDERS, HOLDS, SERVICES, claim_of, place_of
 from raftd.workloads.set_records import DataClaim
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.node.cluster import running
 
 UNIT = "app.service"
@@ -64,8 +64,8 @@ def before_next_write(host, monkeypatch, *rival_commands):
 
 
 async def test_a_release_records_its_reason_and_revokes_only_the_holders_lease(host):
-    holder = await join_queue(host, Status.RUNS)
-    standby = await join_queue(host, Status.WAITS)
+    holder = await join_queue(host, QueueStatus.RUNS)
+    standby = await join_queue(host, QueueStatus.WAITS)
     assert await request(host, "release", holder) == "yes"
     move = services.decode(services.Move(), await host.get(MOVE_KEY))
     assert (move.before, move.reason) == (host.name, "failed")
@@ -74,16 +74,16 @@ async def test_a_release_records_its_reason_and_revokes_only_the_holders_lease(h
 
 
 async def test_a_late_release_does_not_revoke_a_newer_lease_of_the_same_host(host):
-    earlier = await join_queue(host, Status.RUNS)
+    earlier = await join_queue(host, QueueStatus.RUNS)
     await write(host, LeaseRevoke((earlier,)))
-    newer = await join_queue(host, Status.RUNS)
+    newer = await join_queue(host, QueueStatus.RUNS)
     result = await request(host, "release", earlier)
     assert await is_in_queue(host, newer)
     assert result == "no"
 
 
 async def test_a_release_keeps_the_record_of_a_host_that_has_just_taken_over(host, monkeypatch):
-    holder = await join_queue(host, Status.RUNS)
+    holder = await join_queue(host, QueueStatus.RUNS)
     successors_record = Put(MOVE_KEY.encode(), b"written by the successor")
     before_next_write(host, monkeypatch, LeaseRevoke((holder,)), successors_record)
     assert await request(host, "release", holder) == "yes"
@@ -91,7 +91,7 @@ async def test_a_release_keeps_the_record_of_a_host_that_has_just_taken_over(hos
 
 
 async def test_a_release_keeps_the_record_of_the_move_that_closed_the_lease(host):
-    holder = await join_queue(host, Status.RUNS)
+    holder = await join_queue(host, QueueStatus.RUNS)
     await host.put(MOVE_KEY, "written by the move")
     await write(host, LeaseClose(holder, services.WAS_MOVED))
     assert await request(host, "release", holder) == "yes"
@@ -100,7 +100,7 @@ async def test_a_release_keeps_the_record_of_the_move_that_closed_the_lease(host
 
 
 async def test_a_lock_is_not_released_in_maintenance_mode(host):
-    holder = await join_queue(host, Status.RUNS)
+    holder = await join_queue(host, QueueStatus.RUNS)
     await write(host, HOLD)
     result = await request(host, "release", holder)
     assert await is_in_queue(host, holder)
@@ -108,8 +108,8 @@ async def test_a_lock_is_not_released_in_maintenance_mode(host):
 
 
 async def test_a_standby_notices_a_hold_that_begins_during_its_test_write(host, monkeypatch):
-    holder = await join_queue(host, Status.RUNS)
-    await join_queue(host, Status.WAITS)
+    holder = await join_queue(host, QueueStatus.RUNS)
+    await join_queue(host, QueueStatus.WAITS)
     assert await request(host, "ask", holder) == "yes"
     before_next_write(host, monkeypatch, HOLD)
     assert await request(host, "ask", holder) == "held"
@@ -130,7 +130,7 @@ async def is_disk_claimed(host):
 
 @pytest.mark.parametrize("has_expired", [False, True])
 async def test_a_release_clears_the_claim_of_its_lease(host, has_expired):
-    holder = await join_queue(host, Status.RUNS)
+    holder = await join_queue(host, QueueStatus.RUNS)
     await claim_disk(host, holder)
     await request(host, "ask", holder)
     assert await is_disk_claimed(host)
@@ -142,7 +142,7 @@ async def test_a_release_clears_the_claim_of_its_lease(host, has_expired):
 
 @pytest.mark.parametrize("reason", ["lease", "node", "unknown", "held"])
 async def test_a_release_keeps_any_other_claim(host, reason):
-    holder = await join_queue(host, Status.RUNS)
+    holder = await join_queue(host, QueueStatus.RUNS)
     await claim_disk(host, holder + (reason == "lease"), "other" if reason == "node" else None)
     if reason == "unknown":
         await write(host, Put(f"{HOLDERS}{UNIT}".encode(), b"other"))
@@ -153,7 +153,7 @@ async def test_a_release_keeps_any_other_claim(host, reason):
 
 
 async def test_a_release_keeps_a_claim_that_has_just_been_written(host, monkeypatch):
-    holder = await join_queue(host, Status.RUNS)
+    holder = await join_queue(host, QueueStatus.RUNS)
     await claim_disk(host, holder)
     before_next_write(host, monkeypatch, Put(CLAIM_KEY.encode(), b"written by the successor"))
     await request(host, "release", holder)

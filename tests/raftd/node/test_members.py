@@ -13,8 +13,8 @@ from trio.testing import MockClock
 from raftd.errors import NoQuorum, NoSuchMember, OutcomeUnknown, Refused
 from raftd.raft.changes import (
     AddMember,
-    Change,
     DemoteMember,
+    MembershipChange,
     PromoteMember,
     RemoveMember,
     ReplaceMember,
@@ -226,7 +226,7 @@ async def test_a_change_that_would_lose_the_quorum_is_refused_unless_forced(
     ],
 )
 async def test_an_impossible_change_is_refused_even_if_forced(
-    autojump_clock: MockClock, tmp_path: Path, what: Change, why: str
+    autojump_clock: MockClock, tmp_path: Path, what: MembershipChange, why: str
 ) -> None:
     async with running(tmp_path) as cluster:
         await cluster.leader()
@@ -240,7 +240,7 @@ async def test_an_impossible_change_is_refused_even_if_forced(
     [AddMember("a b", "tcp://x.test:1"), AddMember("n4", "udp://x:1"), SetAddress("n1", "")],
 )
 async def test_names_and_addresses_are_checked(
-    autojump_clock: MockClock, tmp_path: Path, what: Change
+    autojump_clock: MockClock, tmp_path: Path, what: MembershipChange
 ) -> None:
     async with running(tmp_path, 1) as cluster:
         await cluster.leader()

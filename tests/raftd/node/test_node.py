@@ -215,10 +215,10 @@ async def test_a_stopping_leader_transfers_leadership(
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
         term = leader.node.core.state.current_term
-        await leader.node.hand_over(timeout=5)
+        await leader.node.give_up_leadership(timeout=5)
         assert (await cluster.leader()) is not leader
         assert (await cluster.leader()).node.core.state.current_term == term + 1
-        await leader.node.hand_over(timeout=5)  # a follower has nothing to hand over
+        await leader.node.give_up_leadership(timeout=5)  # a follower has nothing to hand over
 
 
 async def test_writes_beyond_the_limit_of_uncommitted_bytes_are_rejected_as_busy(

@@ -7,7 +7,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from raftd.node.admin.spares import Spares
+from raftd.node.admin.spares import SpareVoters
 from raftd.raft.changes import DemoteMember, RemoveMember, ReplaceMember, SetAddress
 from tests.raftd.api.findings import later
 from tests.raftd.node.cluster import Port, running
@@ -107,7 +107,7 @@ async def test_a_joint_configuration_needs_a_spare_in_each_half(tmp_path):
         reports = {host.name: host.node.report() for host in hosts}
         leader = replace(reports[names[0]], voters=names[:3], outgoing_voters=names[2:])
         state = hosts[0].node.core.state
-        spares = Spares(leader, reports, state.settings)
+        spares = SpareVoters(leader, reports, state.settings)
         assert (spares.failures_tolerated, spares.needed()) == (0, set(names[2:4]))
 
 

@@ -15,7 +15,7 @@ from trio.testing import MockClock
 from raftd.api.base.access import Caller
 from raftd.api.kv.revisions import Encoded
 from raftd.api.kv.store import Store
-from raftd.api.kv.watches import PAUSE, PROGRESS_INTERVAL, Change, Watch, Watches
+from raftd.api.kv.watches import PAUSE, PROGRESS_INTERVAL, Watch, Watches, WatchUpdate
 from raftd.errors import Busy, Trimmed
 from raftd.offline.stopped import new_identity, seed
 from raftd.raft.configuration import Configuration
@@ -41,13 +41,13 @@ async def put(host: Host, key: str, value: str = "") -> int:
     return done.revision
 
 
-def keys(change: Change) -> list[bytes]:
+def keys(change: WatchUpdate) -> list[bytes]:
     return [event.key for event in change.events]
 
 
-async def take(watch: Watch, count: int) -> list[Change]:
+async def take(watch: Watch, count: int) -> list[WatchUpdate]:
     """The next changes, without the replies that only tell how far the watch has come."""
-    found: list[Change] = []
+    found: list[WatchUpdate] = []
     while len(found) < count:
         change = await watch.next()
         if change.events:
@@ -93,7 +93,7 @@ async def test_without_changes_a_watch_reports_its_progress(
         with Watches(host.node).watch(b"quiet", caller=Caller(0)) as watch:
             last = await put(host, "loud")
             start = trio.current_time()
-            assert await watch.next() == Change(last)
+            assert await watch.next() == WatchUpdate(last)
             assert trio.current_time() - start == pytest.approx(PROGRESS_INTERVAL, abs=0.1)
 
 
@@ -126,7 +126,7 @@ async def test_watchers_that_take_changes_at_once_share_one_reading(
 async def follow(watches: Watches, revisions: list[int], takes: Callable[[], bool]) -> None:
     """Record all changes of keys that start with "k", those that are taken at once and others."""
 
-    def take_now(changes: list[Change]) -> bool:
+    def take_now(changes: list[WatchUpdate]) -> bool:
         is_taken = takes()
         if is_taken:
             revisions.extend(change.revision for change in changes)
@@ -215,7 +215,7 @@ class OneChange(Watches):
         self.seen = 0
 
     async def page(self, *_):
-        return 1, [Encoded(1, Change(1, (Event(1, b"k", b"", 1, 1, 0, 0, "n1", 0),)))]
+        return 1, [Encoded(1, WatchUpdate(1, (Event(1, b"k", b"", 1, 1, 0, 0, "n1", 0),)))]
 
     def check_member(self) -> None:
         """Its node was not removed."""
@@ -317,7 +317,7 @@ async def test_a_quiet_watch_is_not_late_because_other_keys_were_trimmed(
         host = await cluster.leader()
         with Watches(host.node).watch(b"quiet", caller=Caller(0)) as watch:
             last = [await put(host, "loud", str(number)) for number in range(5)][-1]
-            assert await watch.next() == Change(last)
+            assert await watch.next() == WatchUpdate(last)
             await stored(host).change(Trim(last), caller=Caller(0), timeout=ANY)
             now = await put(host, "quiet")
             assert (await take(watch, 1))[0].revision == now

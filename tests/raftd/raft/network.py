@@ -16,7 +16,7 @@ from typing import TypeVar
 
 import msgspec
 
-from raftd.raft.changes import Change
+from raftd.raft.changes import MembershipChange
 from raftd.raft.configuration import Configuration
 from raftd.raft.log import Entry
 from raftd.raft.messages import AppendEntriesRequest, InstallSnapshotRequest, Message
@@ -152,7 +152,7 @@ class Network:
         self.settle(name)
         return chosen
 
-    def change(self, name: str, change: Change) -> tuple[int, int]:
+    def change(self, name: str, change: MembershipChange) -> tuple[int, int]:
         where = self[name].running.change_membership(self.now, change)
         self.settle(name)
         return where

@@ -19,9 +19,9 @@ from random import Random
 
 from raftd.raft.changes import (
     AddMember,
-    Change,
     ChangeRefused,
     DemoteMember,
+    MembershipChange,
     PromoteMember,
     RemoveMember,
     ReplaceMember,
@@ -266,7 +266,7 @@ class Simulation:
             for admitted in set(new.members) - set(state.configurations[-2][1].members):
                 self.joining[where] = admitted
 
-    def a_change(self, members: Configuration) -> Change:
+    def a_change(self, members: Configuration) -> MembershipChange:
         name = self.random.choice(members.members)
         newcomer = self.random.choice(NAMES)
         if len(members.voters) > 4 and self.random.random() < 0.5:

@@ -37,9 +37,9 @@ import msgspec
 
 from raftd.raft.changes import (
     AddMember,
-    Change,
     ChangeRefused,
     DemoteMember,
+    MembershipChange,
     PromoteMember,
     RemoveMember,
     ReplaceMember,
@@ -132,7 +132,7 @@ class Story:
         self.network.transfer(name, target)
 
     def do_change(self, leader: str, word: str, name: str, by: str = "") -> None:
-        changes: dict[str, Callable[[], Change]] = {
+        changes: dict[str, Callable[[], MembershipChange]] = {
             "add": lambda: AddMember(name, f"tcp://{name}"),
             "add-learner": lambda: AddMember(name, f"tcp://{name}", voter=False),
             "promote": lambda: PromoteMember(name),

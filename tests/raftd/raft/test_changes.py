@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 
 from raftd.raft.changes import (
     AddMember,
-    Change,
     ChangeRefused,
     DemoteMember,
+    MembershipChange,
     PromoteMember,
     RemoveMember,
     ReplaceMember,
@@ -114,14 +114,14 @@ def test_a_learner_is_replaced_at_once() -> None:
         (SetAddress("n1", URLS["n2"]), "tcp://n2:1 is the address of n2"),
     ],
 )
-def test_impossible_changes_are_refused(change: Change, why: str) -> None:
+def test_impossible_changes_are_refused(change: MembershipChange, why: str) -> None:
     with pytest.raises(ChangeRefused) as refused:
         target(WITH_LEARNER, change, 9)
     assert str(refused.value).startswith(why)
 
 
 @pytest.mark.parametrize("change", [RemoveMember("n1"), DemoteMember("n1")])
-def test_the_last_voter_cannot_be_removed_or_demoted(change: Change) -> None:
+def test_the_last_voter_cannot_be_removed_or_demoted(change: MembershipChange) -> None:
     """pitfall 46"""
     with pytest.raises(ChangeRefused, match="n1 is the last voter: a cluster needs at least one"):
         target(Configuration(("n1",), learners=("n2",)), change, 9)
@@ -154,7 +154,7 @@ _changes = st.one_of(
 
 @given(st.lists(_changes, max_size=30), st.data())
 def test_any_sequence_of_changes_keeps_the_configuration_valid(
-    changes: list[Change], data: st.DataObject
+    changes: list[MembershipChange], data: st.DataObject
 ) -> None:
     """pitfall 46: there are always voters, nobody is voter and learner, everybody has an
     address."""

@@ -10,8 +10,8 @@ import pytest
 
 from raftd.raft.changes import (
     AddMember,
-    Change,
     DemoteMember,
+    MembershipChange,
     PromoteMember,
     RemoveMember,
     ReplaceMember,
@@ -34,7 +34,7 @@ def led(*names: str, learners: tuple[str, ...] = ()) -> Network:
     return network
 
 
-def change(network: Network, what: Change, *, by: str = "n1") -> int:
+def change(network: Network, what: MembershipChange, *, by: str = "n1") -> int:
     """Make a change and tell everybody. Returns the index of its first entry."""
     index, _ = network.change(by, what)
     network.deliver_all()
@@ -214,7 +214,9 @@ def test_a_leader_removes_itself() -> None:
 
 
 @pytest.mark.parametrize("what", [RemoveMember("n1"), DemoteMember("n1")])
-def test_a_removed_or_demoted_leader_transfers_leadership_immediately(what: Change) -> None:
+def test_a_removed_or_demoted_leader_transfers_leadership_immediately(
+    what: MembershipChange,
+) -> None:
     """6: "the leader steps down once it has committed the C_new log entry". Its successor need not
     wait for an election timeout. A demoted leader no longer counts itself. pitfall 28"""
     network = led(*THREE)

@@ -10,7 +10,7 @@ from raftd.api.base.access import Caller
 from raftd.api.kv.store import Store
 from raftd.api.leases.leases import SESSION_TTL_MS
 from raftd.api.leases.session_files import SessionFiles
-from raftd.api.leases.sessions import LeaseValidity, Session
+from raftd.api.leases.sessions import LeaseValidity, ServedSession
 from raftd.errors import LeaseLost
 from raftd.node.node import Node
 from raftd.state_machine.kv import queries
@@ -33,7 +33,7 @@ class FakeLeases:
         self._store = Store(cast("Node", node))
         self.files = SessionFiles(None)
         self.now_ms = 1_000_000
-        self.sessions: dict[int, Session] = {}
+        self.sessions: dict[int, ServedSession] = {}
 
     def renew(self, lease: int, now_ms: int) -> None:
         """A session was kept alive at this time."""
@@ -80,12 +80,12 @@ class FakeLeases:
         has_left: Callable[[], bool],
         keep: bool = False,
         with_file: bool = False,
-    ) -> AsyncIterator[Session]:
+    ) -> AsyncIterator[ServedSession]:
         if resume is None:
             held = await self.grant(ttl_ms or SESSION_TTL_MS, caller=caller, timeout=timeout)
         else:
             held = await self.keep_alive(resume, caller=caller, timeout=timeout)
-        session = self.sessions[held.id] = Session(held)
+        session = self.sessions[held.id] = ServedSession(held)
         try:
             yield session
         finally:

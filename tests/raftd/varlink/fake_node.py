@@ -18,8 +18,8 @@ from raftd.node.admin.reseeding import Reseeded
 from raftd.node.node import Node
 from raftd.raft.changes import (
     AddMember,
-    Change,
     ChangeRefused,
+    MembershipChange,
     ReplaceMember,
     SetAddress,
     target,
@@ -122,7 +122,7 @@ class FakeNode:
         self.timeouts: list[float] = []
         self.stale: list[bool] = []
         self.targets: list[str | None] = []
-        self.changes: list[tuple[Change, bool, bool]] = []
+        self.changes: list[tuple[MembershipChange, bool, bool]] = []
         self.reason: str | None = "it would be unsafe"
         """why a dry run refuses a change"""
         self.scheme = "tcp"
@@ -189,7 +189,7 @@ class FakeNode:
         return target or "node2"
 
     async def change_members(
-        self, change: Change, *, dry_run: bool, force: bool, timeout: float
+        self, change: MembershipChange, *, dry_run: bool, force: bool, timeout: float
     ) -> ChangeReport:
         self.timeouts.append(timeout)
         self.changes.append((change, dry_run, force))
@@ -310,7 +310,7 @@ class FakeNode:
             raise self.failure
 
 
-def _why_refused(change: Change, members: tuple[str, ...]) -> str | None:
+def _why_refused(change: MembershipChange, members: tuple[str, ...]) -> str | None:
     """Return the algorithm's reason to refuse the change."""
     try:
         target(Configuration(members), change, 1)

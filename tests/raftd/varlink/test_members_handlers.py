@@ -10,8 +10,8 @@ import pytest
 from raftd.errors import Refused
 from raftd.raft.changes import (
     AddMember,
-    Change,
     DemoteMember,
+    MembershipChange,
     PromoteMember,
     RemoveMember,
     ReplaceMember,
@@ -45,7 +45,7 @@ URL = "tcp://192.0.2.1:7001"
     ],
 )
 async def test_each_action_becomes_a_change(
-    socket: Socket, node: FakeNode, parameters: dict[str, Any], change: Change
+    socket: Socket, node: FakeNode, parameters: dict[str, Any], change: MembershipChange
 ) -> None:
     await socket.call(CHANGE, ROOT, **parameters, dry_run=True, force=True)
     assert node.changes == [(change, True, True)]

@@ -8,25 +8,25 @@ import pytest
 from raftd.workloads import agents, preferences, services
 from raftd.workloads.preferences import Preference
 from raftd.workloads.services import AGENT_STOPPED, WAS_MOVED, Candidate, Move
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 NODES = ("a", "b", "c", "d")
 STATES = (
-    Status.WAITS,
-    Status.WAITS,
-    Status.WAITS,
-    Status.UNFIT,
+    QueueStatus.WAITS,
+    QueueStatus.WAITS,
+    QueueStatus.WAITS,
+    QueueStatus.UNFIT,
     "has failed",
-    f"{Status.BROKEN}has failed",
-    f"{Status.CANNOT_START}masked",
+    f"{QueueStatus.BROKEN}has failed",
+    f"{QueueStatus.CANNOT_START}masked",
 )
 
 
 def chosen_by_0_2(queue, wanted, drained):
     def trouble(each):
-        if each.state.startswith(Status.BROKEN):
+        if each.state.startswith(QueueStatus.BROKEN):
             return 0 if each.node == wanted else 2
-        return {Status.WAITS: 0, Status.UNFIT: 4}.get(each.state, 3)
+        return {QueueStatus.WAITS: 0, QueueStatus.UNFIT: 4}.get(each.state, 3)
 
     return min(queue, key=lambda each: (trouble(each), each.node in drained, each.node != wanted))
 
@@ -60,7 +60,9 @@ def test_the_lock_settles_on_an_eligible_host_with_any_mix_of_releases():
         holder = holder_at_rest(queue, rng.choice((None, *NODES)), drained, order, old)
         assert holder is not None, seed
         fit = [
-            each.node for each in queue if each.state == Status.WAITS and each.node not in drained
+            each.node
+            for each in queue
+            if each.state == QueueStatus.WAITS and each.node not in drained
         ]
         assert holder.node in fit or not fit, seed
         if not old and (best := [node for node in order if node in fit]):
@@ -69,11 +71,11 @@ def test_the_lock_settles_on_an_eligible_host_with_any_mix_of_releases():
 
 def test_a_broken_host_tries_again_before_one_that_cannot_start():
     queue = [
-        Candidate("a", 1, f"{Status.CANNOT_START}masked", 0),
-        Candidate("b", 2, f"{Status.BROKEN}no", 0),
+        Candidate("a", 1, f"{QueueStatus.CANNOT_START}masked", 0),
+        Candidate("b", 2, f"{QueueStatus.BROKEN}no", 0),
     ]
     assert services.better(queue, None, (), ["a"]).node == "b"
-    assert services.better([Candidate("c", 3, Status.RUNS, 0), *queue], "a", ()) is None
+    assert services.better([Candidate("c", 3, QueueStatus.RUNS, 0), *queue], "a", ()) is None
 
 
 def test_only_the_most_preferred_eligible_host_requests_failback():
@@ -85,7 +87,9 @@ def test_only_the_most_preferred_eligible_host_requests_failback():
             Candidate(
                 first,
                 0,
-                rng.choice((Status.RUNS, Status.RUNS, Status.WAITS, Status.HELD_SILENT)),
+                rng.choice(
+                    (QueueStatus.RUNS, QueueStatus.RUNS, QueueStatus.WAITS, QueueStatus.HELD_SILENT)
+                ),
                 0,
             )
         ]
@@ -101,7 +105,12 @@ def test_only_the_most_preferred_eligible_host_requests_failback():
         fit = [each.node for each in queue if each.works and each.node not in drained]
         best = [node for node in liked.nodes if node in fit][:1]
         is_due = 0 < liked.return_after_ms <= now["fit_ms"] and not now["is_rebooting"]
-        may = is_due and not liked.suspended and queue[0].state == Status.RUNS and best != [first]
+        may = (
+            is_due
+            and not liked.suspended
+            and queue[0].state == QueueStatus.RUNS
+            and best != [first]
+        )
         assert asking == (best if may else []), seed
         asked += len(asking)
     assert asked > 100

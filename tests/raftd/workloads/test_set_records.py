@@ -19,7 +19,7 @@ from raftd.workloads.set_records import (
     SetRecord,
     Setup,
 )
-from raftd.workloads.status import VETOED, Status
+from raftd.workloads.status import VETOED, QueueStatus
 
 UNIT = "app.service"
 MOUNT = "srv.mount"
@@ -169,8 +169,8 @@ def test_an_accepted_risk_lifts_only_its_own_veto():
 
 
 def test_a_vetoed_holder_yields_to_a_last_resort_but_not_to_another_vetoed_host():
-    vetoed = [Candidate(f"node{n}", n, f"{Status.CANNOT_START}{VETOED}why", 0) for n in (1, 2)]
-    last_resort = Candidate("node3", 3, f"{Status.CANNOT_START}it lacks an address", 0)
+    vetoed = [Candidate(f"node{n}", n, f"{QueueStatus.CANNOT_START}{VETOED}why", 0) for n in (1, 2)]
+    last_resort = Candidate("node3", 3, f"{QueueStatus.CANNOT_START}it lacks an address", 0)
     assert services.better(vetoed, "node2", ()) is None
     assert services.better([*vetoed, last_resort], None, ()) is last_resort
     assert services.better([last_resort, *vetoed], None, ("node3",)) is None

@@ -1,8 +1,8 @@
-"""`Status` must classify every text as the agents of earlier releases do."""
+"""`QueueStatus` must classify every text as the agents of earlier releases do."""
 
 import random
 
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 STORED = {
     "WAITS": "waits",
@@ -22,9 +22,9 @@ STORED = {
 
 
 def test_the_stored_texts_never_change():
-    assert {each.name: each.value for each in Status} == STORED
-    for each in Status:
-        assert Status.of(each + "x" * each.endswith(" ")) is each
+    assert {each.name: each.value for each in QueueStatus} == STORED
+    for each in QueueStatus:
+        assert QueueStatus.of(each + "x" * each.endswith(" ")) is each
 
 
 def test_any_text_is_classified_as_an_agent_of_0_3_classifies_it():
@@ -33,9 +33,11 @@ def test_any_text_is_classified_as_an_agent_of_0_3_classifies_it():
     for _ in range(3000):
         text = "".join(chance.choices(parts, k=chance.randrange(3)))
         text = text[: chance.choice((None, None, chance.randrange(30)))]
-        status = Status.of(text)
+        status = QueueStatus.of(text)
         has_failed = text != "runs" and not text.startswith(("waits", "is held", "is part of "))
         assert status.has_failed == has_failed, text
         assert status.works == (not has_failed and not text.startswith("is part of ")), text
         assert status.is_held == text.startswith("is held"), text
-        assert (status in {Status.BROKEN, Status.CANNOT_START}) == text.startswith("is broken: ")
+        assert (status in {QueueStatus.BROKEN, QueueStatus.CANNOT_START}) == text.startswith(
+            "is broken: "
+        )

@@ -16,7 +16,7 @@ from raftd.api.base.access import Caller
 from raftd.api.leases import leases as api
 from raftd.api.leases import renewer
 from raftd.api.leases.locks import Locks
-from raftd.api.leases.sessions import LeaseValidity, Place, Session
+from raftd.api.leases.sessions import LeaseValidity, Place, ServedSession
 from raftd.errors import CallFailed, LeaseLost, NoQuorum
 from raftd.node.requests import lease_times
 from raftd.node.requests.lease_times import LeaseTimes
@@ -214,7 +214,9 @@ def holder_counts_monotonic_time(patches: Patches) -> None:
 
 @mutation("a waiter does not look at its own key", story=stories.waiter_without_a_key)
 def waiter_ignores_its_key(patches: Patches) -> None:
-    async def look(self: Locks, lock: bytes, session: Session, token: int, holders: int) -> None:
+    async def look(
+        self: Locks, lock: bytes, session: ServedSession, token: int, holders: int
+    ) -> None:
         await trio.sleep(0.2)
         claims = await self.list(lock, stale=False, caller=Caller(0), timeout=5)
         session.move(Place(sum(claim.token < token for claim in claims), token))

@@ -1,13 +1,13 @@
 """Mutations of the rule for "safe to stop"."""
 
-from raftd.node.admin.spares import Spares
+from raftd.node.admin.spares import SpareVoters
 from raftd.node.commit_history import CommitHistory
 from tests.simulation.mutations import mutation
 
 
 @mutation("every voter that responds counts as a spare")
 def spare_despite_any_lag(patches):
-    patches.set(Spares, "_why_behind", lambda spares, saved_index: None)
+    patches.set(SpareVoters, "_why_behind", lambda spares, saved_index: None)
 
 
 @mutation("a lagging voter counts as a spare unless it needs a snapshot")

@@ -15,7 +15,7 @@ import trio
 
 from raftd.api.base.access import Caller
 from raftd.api.kv.store import Store
-from raftd.api.kv.watches import Change, Watches
+from raftd.api.kv.watches import Watches, WatchUpdate
 from raftd.errors import Trimmed
 from raftd.state_machine.kv.commands import Compare, Delete, Put, Range, Trim, Txn
 from raftd.state_machine.kv.queries import Item
@@ -172,7 +172,7 @@ class Watcher(_Client):
             self._ledger.check(found.items, found.applied_index)
             self.position = found.applied_index
 
-    def _take_now(self, changes: list[Change]) -> bool:
+    def _take_now(self, changes: list[WatchUpdate]) -> bool:
         if self._random.random() < 0.5:
             return False
         try:
@@ -183,7 +183,7 @@ class Watcher(_Client):
         self._world.count("changes taken at once")
         return True
 
-    def _see(self, change: Change) -> None:
+    def _see(self, change: WatchUpdate) -> None:
         following = self._ledger.after(self.position)
         events = tuple((event.key, event.value) for event in change.events)
         if events:

@@ -24,7 +24,7 @@ from raftd.api.kv.store import Store
 from raftd.api.leases import ttls
 from raftd.api.leases.leases import Leases
 from raftd.api.leases.renewer import SessionRenewer
-from raftd.api.leases.sessions import LeaseValidity, Session
+from raftd.api.leases.sessions import LeaseValidity, ServedSession
 from raftd.errors import CallFailed, LeaseLost
 from raftd.state_machine.kv.commands import (
     Changed,
@@ -304,7 +304,7 @@ class LockClient:
         txn = Txn((Compare(key, "created", "=", 0),), (Put(key, b"", lease),))
         await Store(process.node).txn(txn, caller=Caller(1), timeout=timeout)
 
-    async def _look(self, process: Process, session: Session) -> None:
+    async def _look(self, process: Process, session: ServedSession) -> None:
         """The local node decides: the client's key exists, and is the oldest."""
         store = Store(process.node)
         timeout = self._world.plan.settings.election_timeout[1]

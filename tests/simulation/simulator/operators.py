@@ -18,9 +18,9 @@ from raftd.errors import CallFailed
 from raftd.node.node import Node
 from raftd.raft.changes import (
     AddMember,
-    Change,
     ChangeRefused,
     DemoteMember,
+    MembershipChange,
     PromoteMember,
     RemoveMember,
     ReplaceMember,
@@ -148,18 +148,22 @@ class Operators:
             return self._random.choice(leaders)
         return self._random.choice(up) if up else None
 
-    def _choose(self, members: Configuration) -> Change:
+    def _choose(self, members: Configuration) -> MembershipChange:
         name = self._random.choice(members.members)
         newcomer = f"n{self._born + 1}"
         address = self._world.plan.address(newcomer)
-        changes: list[Change] = [PromoteMember(name), DemoteMember(name), RemoveMember(name)]
+        changes: list[MembershipChange] = [
+            PromoteMember(name),
+            DemoteMember(name),
+            RemoveMember(name),
+        ]
         if self._born < MOST:
             changes += [AddMember(newcomer, address)] * 2
             changes += [AddMember(newcomer, address, voter=False)]
             changes += [ReplaceMember(name, newcomer, address)] * 2
         return self._random.choice(changes)
 
-    def _change(self, kind: str, process: Process, change: Change) -> None:
+    def _change(self, kind: str, process: Process, change: MembershipChange) -> None:
         state = process.state
         if state.configuration.is_joint:
             return

@@ -279,7 +279,7 @@ class Process:
     async def prepare_to_end(self) -> None:
         """Do what the daemon does after SIGTERM, before it ends."""
         await self.world.locks.leases(self).keep_before_stopping()
-        await self.node.hand_over(self.world.plan.settings.election_timeout[1])
+        await self.node.give_up_leadership(self.world.plan.settings.election_timeout[1])
 
     def end(self) -> None:
         """Cleanly, as after SIGTERM."""

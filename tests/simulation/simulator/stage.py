@@ -19,7 +19,7 @@ from raftd.api.base.access import Caller
 from raftd.api.kv.store import Store
 from raftd.api.kv.watches import Watches
 from raftd.api.leases.locks import Locks
-from raftd.api.leases.sessions import Session
+from raftd.api.leases.sessions import ServedSession
 from raftd.errors import LeaseLost, NoQuorum
 from raftd.raft.messages import AppendEntriesRequest
 from raftd.raft.state import Settings
@@ -85,7 +85,7 @@ class Stage:
     def __init__(self, world: World) -> None:
         self.world = world
         self._locks = world.locks
-        self._open: dict[Session, tuple[Process, bytes, trio.Event]] = {}
+        self._open: dict[ServedSession, tuple[Process, bytes, trio.Event]] = {}
 
     async def until(self, condition: Callable[[], object]) -> None:
         with trio.fail_after(PLAN.duration):
@@ -105,7 +105,7 @@ class Stage:
         leader = await self.leader()
         return [leader, *(each for each in self.world.up if each is not leader)]
 
-    async def hand_over(self, to: Process) -> None:
+    async def transfer_leadership(self, to: Process) -> None:
         await to.order(to.node.transfer_leadership, to.name, timeout=TIMEOUT)
 
     async def restart(self, process: Process) -> Process:
@@ -178,10 +178,10 @@ class Stage:
 
     async def session(
         self, process: Process, *, resume: int | None = None, lock: bytes = b"", ttl: float = 15
-    ) -> Session:
+    ) -> ServedSession:
         """Its client hangs up only at `release`. Raises CallFailed."""
         node, leases = process.node, self._locks.leases(process)
-        opened: Future[Session] = Future()
+        opened: Future[ServedSession] = Future()
         released = trio.Event()
 
         async def connect() -> None:
@@ -203,19 +203,19 @@ class Stage:
         process.order(connect).when_done(opened.follow)
         return await opened
 
-    def release(self, session: Session) -> None:
+    def release(self, session: ServedSession) -> None:
         self._open.pop(session)[2].set()
 
     def release_all(self) -> None:
         for session in [*self._open]:
             self.release(session)
 
-    def holders(self, name: bytes) -> list[Session]:
+    def holders(self, name: bytes) -> list[ServedSession]:
         """The sessions that were told that they have this lock."""
         queued = [session for session, (_, lock, _) in self._open.items() if lock == name]
         return [session for session in queued if session.place and not session.place.before]
 
-    def is_served(self, session: Session) -> bool:
+    def is_served(self, session: ServedSession) -> bool:
         """Whether the process in which it began still runs."""
         return not self._open[session][0].is_dead
 

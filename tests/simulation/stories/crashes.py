@@ -49,7 +49,7 @@ async def crashing(stage, hosts, interval, *, after=0.0, leads=False):
                 await stage.until(partial(getattr, host, "process"))
                 while leads and await stage.leader() is not host.process:
                     with suppress(*EXPECTED_ERRORS):
-                        await stage.hand_over(host.process)
+                        await stage.transfer_leadership(host.process)
                     await trio.sleep(0.05)
                 await trio.sleep_forever()
 

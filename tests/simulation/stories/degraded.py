@@ -267,7 +267,7 @@ async def transfer_ends_a_back_off(stage):
     await stage.until(lambda: not leader.leads)
     stage.heal()
     await trio.sleep(5)
-    await stage.hand_over(leader)
+    await stage.transfer_leadership(leader)
     await trio.sleep(5)
     if not leader.leads:
         raise Violation(STABLE, "the administrator's transfer was undone")

@@ -167,7 +167,7 @@ async def early_joiner_starts_late(stage):
     world.keys.joining.remove("n3")
     await stage.until(lambda: first.state.committed_configuration.voters == ("n1", "n3"))
     await trio.sleep(1)
-    await stage.hand_over(world.nodes["n3"].process)
+    await stage.transfer_leadership(world.nodes["n3"].process)
     stage.heal()
     await stage.until(lambda: "n2" in first.state.configuration.voters)
 

@@ -115,7 +115,7 @@ async def rival_that_cannot_win(stage):
     """The first node by name hears nobody, and asks for pre-votes whenever another one does."""
     nodes = sorted(await _nodes(stage), key=lambda each: each.name)
     deaf, *others = nodes
-    await stage.hand_over(deaf)
+    await stage.transfer_leadership(deaf)
     await trio.sleep(1)
     Majority(stage.world).strike(deaf.host, "deaf")
     await stage.until(lambda: not deaf.leads)
@@ -259,7 +259,7 @@ async def long_lease_and_short_terms(stage):
     lease = await stage.grant((await _nodes(stage))[0], ttl=61)
     for _ in range(9):
         await trio.sleep(10)
-        await stage.hand_over((await stage.nodes())[1])
+        await stage.transfer_leadership((await stage.nodes())[1])
     if lease not in stage.world.locks.gone:
         raise Violation("an abandoned lease ends", "elections keep a long lease alive")
 
@@ -275,12 +275,12 @@ async def _wrong_date(stage, offset, *, is_alone):
         await _put(right)
     if is_alone:
         stage.cut_off(third)
-    await stage.hand_over(wrong)
+    await stage.transfer_leadership(wrong)
     await trio.sleep(2)
     await _put(wrong)
     await Tokens(stage.world).check([wrong.host, right.host])
     await trio.sleep(3)
-    await stage.hand_over(right)
+    await stage.transfer_leadership(right)
     await trio.sleep(3)
     if right.machine.trimmed():
         raise Violation("one clock erases nothing", "a change of a moment ago is trimmed")
@@ -303,7 +303,7 @@ async def first_entry_of_a_leader_in_the_past(stage):
     right, wrong, _ = await _nodes(stage)
     wrong.host.wall_offset = -DAYS_40
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(stage.hand_over, wrong)
+        nursery.start_soon(stage.transfer_leadership, wrong)
         while right.leads and right.state.transfer is None:  # noqa: ASYNC110
             await trio.sleep(0.0001)
         await _put(wrong)

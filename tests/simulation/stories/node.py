@@ -49,7 +49,7 @@ async def transfer_to_nobody(stage):
     await trio.sleep(2)
     stage.delay(TimeoutNowRequest, math.inf)
     with suppress(CallFailed):
-        await stage.hand_over(target)
+        await stage.transfer_leadership(target)
     await trio.sleep(5)
 
 
@@ -153,10 +153,10 @@ async def leader_comes_back(stage: Stage) -> None:
     first, second, holder = await stage.nodes()
     session = await stage.session(holder)
     await trio.sleep(2)
-    await stage.hand_over(second)
+    await stage.transfer_leadership(second)
     await trio.sleep(20)
     stage.cut_off(holder)
-    await stage.hand_over(first)
+    await stage.transfer_leadership(first)
     await stage.ended(session.id)
 
 
@@ -254,7 +254,7 @@ async def short_session_and_failing_leaders(stage: Stage) -> None:
 
     for number in range(5):
         if await stage.leader() is holder:
-            await stage.hand_over(other)
+            await stage.transfer_leadership(other)
         await rely(0.5 + 0.2 * number)
         stage.cut_off(await stage.leader())
         await rely(1)
@@ -308,7 +308,7 @@ async def write_in_a_snapshot(stage: Stage) -> None:
     write = _write(asked, _ONCE)
     await trio.sleep(0.5)
     stage.cut_off(asked)
-    await stage.hand_over(new)
+    await stage.transfer_leadership(new)
     await _answer_by_a_snapshot(stage, new, write)
 
 

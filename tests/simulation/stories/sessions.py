@@ -191,7 +191,7 @@ async def explicit_keep_alive_of_a_session(stage):
     lease = await open_lease(stage, holder, 3.0)
     await trio.sleep(2.5)
     await stage.keep_alive(holder, lease)
-    await stage.hand_over(voter)
+    await stage.transfer_leadership(voter)
     stage.cut_off(leader)
     await stage.ended(lease)
 
@@ -378,7 +378,7 @@ async def snapshots_hide_a_change(stage):
     for process, may_read in zip(others, reads, strict=True):
         await process.order(process.node.take_snapshot)
         may_read.set()
-    await stage.hand_over(others[0])
+    await stage.transfer_leadership(others[0])
     stage.cut_off(holder)
     await stage.ended(lease)
 

@@ -9,7 +9,7 @@ from raftd.workloads import agents, preferences
 from raftd.workloads.keys import DRAINED, PREFERENCES, report_of
 from raftd.workloads.preferences import Preference
 from raftd.workloads.services import Hold
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections_host import FILE_SYSTEMS
 from tests.raftd.ha.agent.elections_nodes import NODES
 from tests.raftd.ha.agent.steps import (
@@ -45,10 +45,12 @@ def assert_recovers(world):
     end_faults(world)
     for _ in range(13):
         world.run(10)
-        if [*world.states().values()].count(Status.RUNS) == 1 and len(world.queue()) == len(NODES):
+        if [*world.states().values()].count(QueueStatus.RUNS) == 1 and len(world.queue()) == len(
+            NODES
+        ):
             break
     world.run(5)
-    assert ([*world.states().values()].count(Status.RUNS), held(world)) == (1, Hold())
+    assert ([*world.states().values()].count(QueueStatus.RUNS), held(world)) == (1, Hold())
     assert world.running() == [world.queue()[0].node]
     starts = sum(machine.starts for machine in world.machines.values())
     world.run(min(65, 2 * world["node1"].settings.margins.ttl_s))

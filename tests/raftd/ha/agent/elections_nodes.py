@@ -105,7 +105,7 @@ class Nodes:
     async def _restart(self, name, away_s, *, is_planned):
         if is_planned:
             await self._apis[name].leases.keep_before_stopping()
-            await self.cluster[name].node.hand_over(timeout=1)
+            await self.cluster[name].node.give_up_leadership(timeout=1)
         for each in self.streams.pop(name):
             each.hang_up()
         self.cluster[name].scope.cancel()

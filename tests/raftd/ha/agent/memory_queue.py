@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 from raftd.ha.agent.queue import Queue
 from raftd.workloads.keys import place_of
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.support.key_store import KeyStore
 
 UNIT = "app.service"
@@ -32,13 +32,13 @@ class MemoryQueue(Queue):
     def put(self, key, value, lease=0):
         self.store.set(key, value, lease=lease)
 
-    def enqueue(self, node, state=Status.WAITS):
+    def enqueue(self, node, state=QueueStatus.WAITS):
         """Add a host with a new lease to the end of the queue, and return its place."""
         lease = self.store.grant(node)
         self.put(place_of(UNIT, lease), state, lease)
         return SimpleNamespace(
             lease=lease,
-            status=Status.of(state),
+            status=QueueStatus.of(state),
             is_state_in_doubt=False,
             set_state=lambda _: None,
             confirm=lambda: None,

@@ -12,7 +12,7 @@ from raftd.workloads import agents, preferences, services
 from raftd.workloads.keys import HOLDS, MOVES, PREFERENCES, SERVICES, report_of
 from raftd.workloads.preferences import Preference
 from raftd.workloads.services import ASKED, RESUMING, SAVED, Hold, Move
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import UNIT, World
 from tests.raftd.ha.agent.elections_nodes import NODES
 
@@ -133,4 +133,4 @@ def starts(world):
 
 
 def status(world, node):
-    return Status.of(world.states()[node])
+    return QueueStatus.of(world.states()[node])

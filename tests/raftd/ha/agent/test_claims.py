@@ -9,7 +9,7 @@ from raftd.ha.agent.queue import Queue
 from raftd.ha.local.settings import Settings
 from raftd.workloads import keys, services
 from raftd.workloads.set_records import CONTAINERS, Risk, SetRecord
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_containers import containers
 from tests.raftd.ha.agent.elections_disks import MOUNT, disk_world
@@ -206,7 +206,7 @@ def test_the_lock_stays_with_one_of_the_vetoed_hosts(disk_world):
     move_request(world, "node2")
     world.run(15)
     assert [each.lease for each in world.queue()] == leases
-    assert [status(world, name) for name in ("node2", "node3")] == [Status.CANNOT_START] * 2
+    assert [status(world, name) for name in ("node2", "node3")] == [QueueStatus.CANNOT_START] * 2
 
 
 def test_an_accepted_risk_lets_a_standby_start_when_the_lease_has_expired(disk_world):
@@ -334,7 +334,7 @@ def test_the_record_never_stops_a_set_and_its_host_claims_it(disk_world, is_held
         assert not world.record().is_claim_unknown
         resume(world)
         world.run(4)
-    assert (status(world, "node1"), starts(world)) == (Status.RUNS, 1)
+    assert (status(world, "node1"), starts(world)) == (QueueStatus.RUNS, 1)
     assert not world.record().is_claim_unknown
     assert claim_of(world) == ("node1", (MOUNT,))
 

@@ -11,7 +11,7 @@ from raftd.ha.agent.switchover import Switchover
 from raftd.workloads import preferences
 from raftd.workloads.keys import HOLDERS, MOVES, PREFERENCES, SERVICES, place_of
 from raftd.workloads.preferences import Preference
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.memory_queue import UNIT, MemoryQueue
 
 MOVE_REQUEST = f"{MOVES}{UNIT}"
@@ -29,10 +29,10 @@ def queue():
 
 
 def test_publishing_a_status_does_not_recreate_a_deleted_key(queue):
-    queue.enqueue("node2", Status.RUNS)
+    queue.enqueue("node2", QueueStatus.RUNS)
     place = queue.enqueue("node1")
     queue.races.append(lambda: queue.put(place_of(UNIT, place.lease), None))
-    queue.publish_status(place, Status.UNFIT)
+    queue.publish_status(place, QueueStatus.UNFIT)
     assert queue.nodes() == ["node2"]
 
 
@@ -66,7 +66,7 @@ def test_a_host_whose_lease_has_expired_keeps_the_record_of_the_next_holder(queu
 
 
 def test_the_records_of_a_unit_are_deleted_only_if_its_queue_is_empty(queue):
-    holder = queue.enqueue("node2", Status.RUNS)
+    holder = queue.enqueue("node2", QueueStatus.RUNS)
     queue.put(LAST_HOLDER, "node2")
     queue.drop_record()
     assert queue.text(LAST_HOLDER) == "node2"
@@ -87,7 +87,7 @@ def test_the_records_of_a_unit_stay_if_an_agent_joins_before_their_deletion(queu
 
 def poll_when_failback_is_due(queue):
     queue.put(PREFERENCE, preferences.encode(Preference(("node1",), return_after_ms=1000)))
-    queue.enqueue("node2", Status.RUNS)
+    queue.enqueue("node2", QueueStatus.RUNS)
     place = queue.enqueue("node1")
     host = SimpleNamespace(now=lambda: 0.0, debug=lambda _: None)
     failback = Failback(queue, host)
@@ -126,16 +126,16 @@ def dequeue_unreachable(queue, place):
 
 
 def test_a_holder_dequeues_unreachable_standbys_but_not_the_keys_of_holds_or_other_sets(queue):
-    place = queue.enqueue("node1", Status.RUNS)
+    place = queue.enqueue("node1", QueueStatus.RUNS)
     queue.enqueue("node2")
-    queue.enqueue("node3", Status.HELD_SILENT)
-    queue.enqueue("node4", f"{Status.PART}other.service")
+    queue.enqueue("node3", QueueStatus.HELD_SILENT)
+    queue.enqueue("node4", f"{QueueStatus.PART}other.service")
     dequeue_unreachable(queue, place)
     assert queue.nodes() == ["node1", "node3", "node4"]
 
 
 def test_a_host_that_is_no_longer_first_in_the_queue_dequeues_nobody(queue):
-    queue.enqueue("node2", Status.RUNS)
+    queue.enqueue("node2", QueueStatus.RUNS)
     place = queue.enqueue("node1")
     queue.enqueue("node3")
     dequeue_unreachable(queue, place)

@@ -9,11 +9,16 @@ import pytest
 from raftd.ha.agent.decisions import Placement, Start, decide_start, has_standby, is_flapping
 from raftd.ha.agent.eligibility import Eligibility, decode, encode
 from raftd.workloads.services import RETURNED, WAS_DRAINED, WAS_MOVED, Candidate
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 FACTS = ("is_running", "has_veto", "lacks_fence", "awaits_check", "backs_off")
-RUNS, WAITS, AILING, UNFIT = Status.RUNS, Status.WAITS, Status.AILING, Status.UNFIT
-BROKEN = f"{Status.BROKEN}has failed"
+RUNS, WAITS, AILING, UNFIT = (
+    QueueStatus.RUNS,
+    QueueStatus.WAITS,
+    QueueStatus.AILING,
+    QueueStatus.UNFIT,
+)
+BROKEN = f"{QueueStatus.BROKEN}has failed"
 MOVE, FAILBACK = (SimpleNamespace(value=b"c", lease=lease) for lease in (0, 3))
 
 
@@ -43,7 +48,7 @@ def test_the_most_important_fact_decides_the_start(facts, expected):
         ((RUNS, WAITS, WAITS), None, "", False, None),
         ((RUNS, WAITS, WAITS), MOVE, "", False, ("c", WAS_MOVED)),
         ((RUNS, WAITS, WAITS), FAILBACK, "", False, ("c", RETURNED)),
-        ((RUNS, WAITS, f"{Status.CANNOT_START}x"), MOVE, "", False, None),
+        ((RUNS, WAITS, f"{QueueStatus.CANNOT_START}x"), MOVE, "", False, None),
         ((RUNS, WAITS, WAITS), None, "ab", False, ("c", WAS_DRAINED)),
         ((RUNS, BROKEN, UNFIT), None, "a", False, None),
         ((AILING, BROKEN, WAITS), None, "", False, ("c", AILING)),
@@ -86,7 +91,7 @@ def test_the_back_off_after_failures(runs_s, is_crash_loop, retry_at, is_broken,
         value = value.after_failure("has failed", run_s, 0, is_crash_loop=is_crash_loop)
     assert (value.retry_at, value.offers_at) == (retry_at, offers_at)
     assert value.status(retry_at - 0.1, ["x"]) == "has failed"
-    assert value.status(retry_at, ["x"]) == f"{Status.CANNOT_START}x"
+    assert value.status(retry_at, ["x"]) == f"{QueueStatus.CANNOT_START}x"
     assert value.status(retry_at, []) == (BROKEN if is_broken else WAITS)
 
 

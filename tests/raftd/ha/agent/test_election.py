@@ -6,7 +6,7 @@ import pytest
 
 from raftd.workloads.keys import MOVES
 from raftd.workloads.services import Candidate, choose
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import UNIT, World, make_world
 from tests.raftd.ha.agent.elections_nodes import NODES
 from tests.raftd.ha.agent.steps import gap, move_request, running_world
@@ -23,7 +23,7 @@ WISH = f"{MOVES}{UNIT}"
 # ---- who should run it
 
 
-def candidate(node: str, state: str = Status.WAITS) -> Candidate:
+def candidate(node: str, state: str = QueueStatus.WAITS) -> Candidate:
     return Candidate(node, int(node[-1]), state, 0)
 
 
@@ -57,10 +57,10 @@ def test_a_new_holder_publishes_its_status_when_writes_work_again(world: World) 
     world.can_write = False
     world["node1"].end("signal")
     world.run(20)
-    assert (world.running(), world.states()["node2"]) == (["node2"], Status.WAITS)
+    assert (world.running(), world.states()["node2"]) == (["node2"], QueueStatus.WAITS)
     world.can_write = True
     world.run(2)
-    assert world.states()["node2"] == Status.RUNS
+    assert world.states()["node2"] == QueueStatus.RUNS
 
 
 def test_an_exiting_agent_releases_the_lock_only_after_the_unit_has_stopped(world: World) -> None:

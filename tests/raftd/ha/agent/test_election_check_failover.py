@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_nodes import NODES
 from tests.raftd.ha.agent.steps import (
@@ -40,9 +40,9 @@ def test_failed_checks_do_not_count_during_the_grace_period(three):
     world["node2"].check_status = 1
     move_request(world, "node2")
     world.run(30)
-    assert (world.running(), world.states()["node2"]) == (["node2"], Status.WAITS)
+    assert (world.running(), world.states()["node2"]) == (["node2"], QueueStatus.WAITS)
     world.run(12)
-    assert world.states()["node2"].startswith(Status.BROKEN)
+    assert world.states()["node2"].startswith(QueueStatus.BROKEN)
 
 
 def test_a_slow_manual_restart_has_the_grace_period_too(three):
@@ -60,7 +60,11 @@ def test_an_address_moves_only_to_a_host_whose_check_passes(three):
     for node in reversed(NODES):
         world[node].check_status = 1
         world.run(10)
-    assert world.states() == {"node1": Status.AILING, "node2": Status.UNFIT, "node3": Status.UNFIT}
+    assert world.states() == {
+        "node1": QueueStatus.AILING,
+        "node2": QueueStatus.UNFIT,
+        "node3": QueueStatus.UNFIT,
+    }
     world["node3"].check_status = 0
     world.run(6)
     assert (world.running(), world["node2"].starts) == (["node3"], 0)

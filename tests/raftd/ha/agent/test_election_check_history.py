@@ -10,7 +10,7 @@ import pytest
 from raftd.ha.agent.check_history import CheckHistory
 from raftd.ha.local import settings
 from raftd.ha.local.files import Files
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_nodes import NODES
 from tests.raftd.ha.agent.steps import (
@@ -27,7 +27,7 @@ from tests.raftd.ha.agent.steps import (
 __all__ = ["make_world", "three"]
 
 BRIEF = CHECK._replace(grace_s=2, interval_s=1)
-HEALTHY = [Status.RUNS, Status.WAITS, Status.WAITS]
+HEALTHY = [QueueStatus.RUNS, QueueStatus.WAITS, QueueStatus.WAITS]
 
 
 def set_check_status(world, status, nodes=NODES):

@@ -8,7 +8,7 @@ import pytest
 
 from raftd.ha.agent.eligibility import Eligibility
 from raftd.workloads import agents
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_nodes import NODES
 from tests.raftd.ha.agent.steps import (
@@ -79,7 +79,7 @@ def test_a_failing_standby_is_not_eligible_after_a_reload_and_reports_why(three)
     assert 2000 <= report(world, "node2").last_pass_ms <= 3000
     world["node2"].check_status = 0
     world["node2"].reload_elect()
-    assert seconds_until(world, lambda: world.states()["node2"] == Status.WAITS, 7) >= 4
+    assert seconds_until(world, lambda: world.states()["node2"] == QueueStatus.WAITS, 7) >= 4
 
 
 # ---- required = false
@@ -129,7 +129,7 @@ def test_a_failing_check_is_better_than_a_host_that_cannot_start(three, rest_s):
     world.run(6)
     world["node1"].stop_elect()
     world.run(6)
-    assert world.states()["node3"] == Status.AILING
+    assert world.states()["node3"] == QueueStatus.AILING
 
 
 def test_a_service_with_an_optional_check_stops_only_for_a_standby(three):
@@ -138,7 +138,7 @@ def test_a_service_with_an_optional_check_stops_only_for_a_standby(three):
     world["node3"].stop_elect()
     world["node1"].check_status = 1
     world.run(12)
-    assert (world.states(), starts(world)) == ({"node1": Status.AILING}, 1)
+    assert (world.states(), starts(world)) == ({"node1": QueueStatus.AILING}, 1)
     world["node2"].elect()
     seconds_until(world, lambda: world.running() == ["node2"], 3)
 

@@ -8,7 +8,7 @@ import pytest
 
 from raftd.workloads import preferences
 from raftd.workloads.keys import PREFERENCES, place_of
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import UNIT, World, make_world
 from tests.raftd.ha.agent.steps import hold, move_request, running_world
 
@@ -107,7 +107,7 @@ def test_a_dequeued_standby_returns_with_its_current_status(world: World) -> Non
     world.run(1)
     world.put(place_of(UNIT, world.queue()[1].lease), None)
     world.run(6)
-    assert Status.of(world.states()["node2"]) is Status.CANNOT_START
+    assert QueueStatus.of(world.states()["node2"]) is QueueStatus.CANNOT_START
 
 
 def test_nobody_is_dequeued_during_a_hold(world: World) -> None:

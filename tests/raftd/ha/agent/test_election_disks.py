@@ -4,7 +4,7 @@ import pytest
 
 from raftd.ha.local.admission import validate_set
 from raftd.ha.systemd.unit_set import discover, other_locks
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_host import FakeCommand, FakeFiles
 from tests.raftd.ha.agent.steps import findings, move_request, status, three
@@ -45,7 +45,7 @@ def test_the_set_runs_only_on_a_current_copy(three, monkeypatch):
     world.run(3)
     move_request(world, "node2")
     world.run(3)
-    assert (world.running(), status(world, "node2")) == (["node1"], Status.CANNOT_START)
+    assert (world.running(), status(world, "node2")) == (["node1"], QueueStatus.CANNOT_START)
     states.update(node1="failed", node3="current")
     world.run(6)
     assert world.running() == ["node3"]
@@ -54,7 +54,7 @@ def test_the_set_runs_only_on_a_current_copy(three, monkeypatch):
     assert world.running() == []
     states.clear()
     world.run(6)
-    assert {status(world, "node1"), status(world, "node2")} == {Status.RUNS, Status.WAITS}
+    assert {status(world, "node1"), status(world, "node2")} == {QueueStatus.RUNS, QueueStatus.WAITS}
 
 
 def test_drbd_without_raftd_is_reported(three, monkeypatch):
@@ -71,9 +71,9 @@ def test_a_standby_is_not_eligible_while_it_lacks_a_device(three, monkeypatch):
     world = three()
     lacking.add("node2")
     world.run(6)
-    assert status(world, "node2") is Status.CANNOT_START
+    assert status(world, "node2") is QueueStatus.CANNOT_START
     assert "the device /dev/sdz9 is missing" in findings(world)["standby-broken"].cause
     lacking.clear()
     world.run(6)
-    assert status(world, "node2") is Status.WAITS
+    assert status(world, "node2") is QueueStatus.WAITS
     assert "standby-broken" not in findings(world)

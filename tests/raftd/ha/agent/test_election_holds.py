@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 from raftd.workloads.services import WAS_DRAINED, Hold
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.steps import (
     held,
@@ -46,7 +46,7 @@ def test_a_hold_survives_a_reboot_and_the_unit_starts_when_it_ends(world):
     world["node1"].heal()
     world["node1"].elect()
     world.run(5)
-    assert (world.running(), world.states()["node1"]) == ([], Status.HELD_STOPPED)
+    assert (world.running(), world.states()["node1"]) == ([], QueueStatus.HELD_STOPPED)
     assert world["node1"].files.permits()
     resume(world)
     world.run(3)
@@ -62,7 +62,7 @@ def test_a_host_that_comes_back_after_a_forced_resume_starts_nothing(world):
     assert not world["node1"].files.permits()
     world["node1"].heal()
     world.run(5)
-    assert (world["node1"].files.hold(), world.states()["node1"]) == (None, Status.WAITS)
+    assert (world["node1"].files.hold(), world.states()["node1"]) == (None, QueueStatus.WAITS)
 
 
 @pytest.mark.parametrize("is_held_again", [False, True])

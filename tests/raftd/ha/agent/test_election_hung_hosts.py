@@ -8,7 +8,7 @@ import pytest
 
 from raftd.workloads.fact_codes import Code
 from raftd.workloads.services import SAVED, TAKEN, Hold
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_host import ADDRESS, FILE_SYSTEMS, UNIT
 from tests.raftd.ha.agent.steps import CHECK, held, hold, move_request, report, resume, seeds, three
@@ -84,7 +84,7 @@ def test_the_lock_is_kept_until_the_kernel_confirms_a_planned_stop(three, fault,
     setattr(world["node1"], fault, True)
     move_request(world, "node2")
     world.run(8)
-    assert (world.states()["node1"], world.running()) == (f"{Status.STUCK}{unit}", [])
+    assert (world.states()["node1"], world.running()) == (f"{QueueStatus.STUCK}{unit}", [])
     setattr(world["node1"], fault, False)
     world.run(7)
     assert world.running() == ["node2"]

@@ -10,7 +10,7 @@ import trio
 
 from raftd.workloads import services
 from raftd.workloads.keys import SERVICES
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_host import TARGET
 from tests.raftd.ha.agent.steps import (
@@ -112,7 +112,7 @@ def test_the_reason_is_recorded_and_the_host_returns_as_a_standby(three):
     world["node1"].heal()
     world.run(15)
     move = services.decode(services.Move(), world.get(f"{SERVICES}{TARGET}"))
-    assert move[:3] == ("node2", "node1", Status.AILING)
+    assert move[:3] == ("node2", "node1", QueueStatus.AILING)
     assert world.states() == {"node1": "waits", "node2": "runs", "node3": "waits"}
 
 

@@ -14,7 +14,7 @@ from raftd.ha.local.settings import CrashLimit
 from raftd.workloads import services
 from raftd.workloads.keys import DRAINED, place_of
 from raftd.workloads.services import Candidate
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_nodes import NODES
 from tests.raftd.ha.agent.steps import (
@@ -53,7 +53,7 @@ def break_host(world, node):
     move_request(world, node)
     world.run(5)
     world[node].lives_s = math.inf
-    assert (world.running(), status(world, node)) == (["node1"], Status.BROKEN)
+    assert (world.running(), status(world, node)) == (["node1"], QueueStatus.BROKEN)
 
 
 def crash(world, node, times, result="signal", pause_s=3):
@@ -101,13 +101,15 @@ def test_failover_works_again_after_the_faults_are_removed(three, seed):
         for remove in removers:
             world.run(chance.choice((3, 20, 45)))
             remove()
-        assert within(world, 90, lambda: Status.RUNS in world.states().values())
+        assert within(world, 90, lambda: QueueStatus.RUNS in world.states().values())
         world.run(10)
         (holder,) = world.running()
         world[holder].check_status = 1
 
         def has_moved(holder=holder):
-            return Status.RUNS in {text for node, text in world.states().items() if node != holder}
+            return QueueStatus.RUNS in {
+                text for node, text in world.states().items() if node != holder
+            }
 
         assert within(world, HEALING_S, has_moved), world.states()
         world[holder].check_status = 0
@@ -136,7 +138,7 @@ def _kill_holder_if_ok(world, preferred):
     holder = world[queue[0].node]
     holder.power_off()
     world.run(NOTICE_S)
-    assert (world.running(), status(world, successor)) == ([successor], Status.RUNS)
+    assert (world.running(), status(world, successor)) == ([successor], QueueStatus.RUNS)
     holder.heal()
     holder.elect()
     world.run(5)
@@ -150,7 +152,7 @@ def test_a_standby_without_a_link_cannot_start_only_while_that_lasts(three):
     world = three()
     world["node2"].set_link(False)
     world.run(3)
-    assert world.states()["node2"] == f"{Status.CANNOT_START}eth1 is down"
+    assert world.states()["node2"] == f"{QueueStatus.CANNOT_START}eth1 is down"
     assert "eth1 is down" in findings(world)["standby-broken"].cause
     world["node2"].set_link(True)
     world.run(3)
@@ -166,8 +168,8 @@ def test_an_outage_of_the_switch_breaks_no_host_and_repairs_none(three):
     for node in NODES:
         world[node].set_link(True)
     world.run(6)
-    assert {status(world, "node1"), status(world, "node2")} == {Status.RUNS, Status.WAITS}
-    assert status(world, "node3") is Status.BROKEN
+    assert {status(world, "node1"), status(world, "node2")} == {QueueStatus.RUNS, QueueStatus.WAITS}
+    assert status(world, "node3") is QueueStatus.BROKEN
 
 
 def test_a_link_that_returns_just_after_a_failed_start_leaves_no_host_broken(three):
@@ -207,9 +209,9 @@ def test_failback_never_moves_a_healthy_service_to_a_broken_host_even_after_a_re
     prefer(world, "node2", "node1", after_s=1)
     world["node2"].reload_elect()
     world.run(30)
-    assert (world.running(), status(world, "node2")) == (["node1"], Status.BROKEN)
+    assert (world.running(), status(world, "node2")) == (["node1"], QueueStatus.BROKEN)
     lease = next(each.lease for each in world.queue() if each.node == "node2")
-    world.put(place_of(UNIT, lease), Status.WAITS, lease)  # raftctl units reset-failed
+    world.put(place_of(UNIT, lease), QueueStatus.WAITS, lease)  # raftctl units reset-failed
     world.run(8)
     assert world.running() == ["node2"]
 
@@ -244,7 +246,7 @@ def test_a_service_in_a_crash_loop_moves(three):
     assert world.running() == ["node1"]
     crash(world, "node1", 1, pause_s=5)
     assert last_move(world) == ("node2", "node1", "has failed (3 or more crashes in 5 min)")
-    assert status(world, "node1") is Status.BROKEN
+    assert status(world, "node1") is QueueStatus.BROKEN
 
 
 def test_clean_exits_and_restarts_by_an_administrator_are_no_crashes(three):
@@ -305,7 +307,7 @@ def test_with_only_broken_standbys_the_service_stays_until_an_administrator_move
     world["node3"].lives_s = float("inf")
     move_request(world, "node3")
     world.run(5)
-    assert world.states()["node3"] == Status.RUNS
+    assert world.states()["node3"] == QueueStatus.RUNS
 
 
 @pytest.mark.parametrize("seed", seeds(4))
@@ -320,7 +322,7 @@ def test_a_reset_lasts_while_broken_hosts_take_turns(three, seed):
     failed = [claim for claim in world.queue() if status(world, claim.node).has_failed]
     assert failed
     for claim in failed:  # raftctl units reset-failed
-        world.put(place_of(UNIT, claim.lease), Status.WAITS, claim.lease)
+        world.put(place_of(UNIT, claim.lease), QueueStatus.WAITS, claim.lease)
     world.run(4)
     assert world.running()
     assert all(status(world, claim.node).works for claim in failed)
@@ -332,10 +334,10 @@ def test_a_reset_survives_a_reload_at_any_moment(three, delay_s):
     world["node2"].lives_s = 0.05
     move_request(world, "node2")
     world.run(10)
-    assert status(world, "node2") is Status.BROKEN
+    assert status(world, "node2") is QueueStatus.BROKEN
     lease = next(claim.lease for claim in world.queue() if claim.node == "node2")
     world["node2"].reload_elect()
     world.run(delay_s)
-    world.put(place_of(UNIT, lease), Status.WAITS, lease)  # raftctl units reset-failed
+    world.put(place_of(UNIT, lease), QueueStatus.WAITS, lease)  # raftctl units reset-failed
     world.run(4)
-    assert status(world, "node2") is Status.WAITS
+    assert status(world, "node2") is QueueStatus.WAITS

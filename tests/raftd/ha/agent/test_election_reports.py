@@ -13,7 +13,7 @@ from raftd.ha.local.settings import Settings
 from raftd.workloads import agents
 from raftd.workloads.fact_codes import Code
 from raftd.workloads.keys import HOLDERS
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_host import ADDRESS
 from tests.raftd.ha.agent.steps import (
@@ -54,7 +54,7 @@ def test_a_standby_that_cannot_start_reports_why_until_it_is_repaired(three):
     world.run(3)
     assert (world["node1"].starts, world.running()) == (1, ["node1"])
     assert report(world, "node2").obstacles == ("/usr/bin/app is missing",)
-    assert world.states()["node3"] == f"{Status.CANNOT_START}app.service is masked"
+    assert world.states()["node3"] == f"{QueueStatus.CANNOT_START}app.service is masked"
     (text,) = report(world, "node3").texts(Code.SETTINGS_NOT_IN_USE)
     assert "has changed, and is not in use" in text
     world["node2"].has_program = True
@@ -81,7 +81,7 @@ def test_a_holder_reports_unstarted_units_and_blockers_of_the_next_start(three, 
         said = report(world, "node2")
         assert (said.phase, world.states()["node2"], holder.starts) == (
             agents.RUNNING,
-            Status.RUNS,
+            QueueStatus.RUNS,
             1,
         )
         assert bool(said.obstacles) == (holder.load == "masked" or not holder.has_program)
@@ -147,7 +147,7 @@ def test_a_stalled_node_disk_stops_no_set_and_the_queue_recovers_afterwards(thre
         world.nodes.outbox.append(host.stalled.set)
         world.run(10)
         assert world.states() == {
-            "node1": Status.RUNS,
-            "node2": Status.WAITS,
-            "node3": Status.WAITS,
+            "node1": QueueStatus.RUNS,
+            "node2": QueueStatus.WAITS,
+            "node3": QueueStatus.WAITS,
         }

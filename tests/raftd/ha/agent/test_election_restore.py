@@ -10,7 +10,7 @@ import pytest
 from raftd.errors import NoQuorum
 from raftd.ha.local.files import Files
 from raftd.workloads.keys import RESUMES
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.steps import findings, held, held_world, resume, seeds, starts, three
 
@@ -43,7 +43,7 @@ def test_standbys_wait_until_the_holder_has_joined(world):
     world["node1"].stop_s = 3
     world["node1"].heal()
     world.run(15)
-    assert [*world.states().values()] == [Status.RUNS, Status.WAITS, Status.WAITS]
+    assert [*world.states().values()] == [QueueStatus.RUNS, QueueStatus.WAITS, QueueStatus.WAITS]
     assert records(world) == ["", "", ""]
 
 
@@ -65,7 +65,7 @@ def test_the_wait_outlasts_reboots_new_agents_and_further_restores(world, seed):
     world.run(chance.uniform(0, 5))
     disturb(holder)
     world.run(45)
-    assert [*world.states().values()] == [Status.RUNS, Status.WAITS, Status.WAITS]
+    assert [*world.states().values()] == [QueueStatus.RUNS, QueueStatus.WAITS, QueueStatus.WAITS]
 
 
 def test_a_standby_that_cannot_read_the_cluster_id_does_not_start(world):
@@ -89,7 +89,7 @@ def test_a_forced_resume_also_applies_to_a_standby_that_joins_later(world):
     world.run(3)
     world["node3"].elect()
     world.run(3)
-    assert world.states() == {"node2": Status.RUNS, "node3": Status.WAITS}
+    assert world.states() == {"node2": QueueStatus.RUNS, "node3": QueueStatus.WAITS}
 
 
 @pytest.mark.parametrize("is_forced", [False, True])

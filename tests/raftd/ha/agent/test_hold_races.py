@@ -11,7 +11,7 @@ from raftd.ha.agent.maintenance_mode import MaintenanceMode
 from raftd.workloads import services
 from raftd.workloads.keys import HOLDS, place_of
 from raftd.workloads.services import ASKED, RESUMING, SAVED, TAKEN, Hold
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.memory_queue import UNIT, MemoryQueue
 
 HOLD = f"{HOLDS}{UNIT}"
@@ -45,7 +45,7 @@ class Holder:
     def __init__(self):
         self.queue = MemoryQueue()
         self.tenure = FakeTenure()
-        self.place = self.queue.enqueue("node1", Status.RUNS)
+        self.place = self.queue.enqueue("node1", QueueStatus.RUNS)
         self.standby = self.queue.enqueue("node2")
         self.other_locks = ()
         self._mode = MaintenanceMode(self.queue, self.tenure)
@@ -66,7 +66,7 @@ class Holder:
 
     def take(self):
         """Store a hold whose key is queued behind the standby, and return its lease."""
-        lease = self.queue.enqueue("node1", Status.HELD_SILENT).lease
+        lease = self.queue.enqueue("node1", QueueStatus.HELD_SILENT).lease
         self.store(Hold("node1", TAKEN, lease))
         return lease
 
@@ -150,7 +150,7 @@ def test_a_saved_hold_is_not_revoked_if_another_set_has_the_lock_of_a_new_unit(h
     lease = holder.take()
     holder.advance()
     other_set = holder.queue.store.grant("node2")
-    holder.queue.put(place_of("new.service", other_set), Status.RUNS, other_set)
+    holder.queue.put(place_of("new.service", other_set), QueueStatus.RUNS, other_set)
     holder.other_locks = ("new.service",)
     holder.advance()
     assert holder.hold == Hold("node1", SAVED, lease)
@@ -158,7 +158,7 @@ def test_a_saved_hold_is_not_revoked_if_another_set_has_the_lock_of_a_new_unit(h
 
 @pytest.mark.parametrize("step", [TAKEN, RESUMING])
 def test_the_hold_of_another_host_is_left_alone(holder, step):
-    lease = holder.queue.enqueue("node3", Status.HELD_SILENT).lease
+    lease = holder.queue.enqueue("node3", QueueStatus.HELD_SILENT).lease
     holder.store(Hold("node3", step, lease))
     holder.advance()
     assert holder.queue.nodes() == ["node1", "node2", "node3"]

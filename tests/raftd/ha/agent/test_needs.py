@@ -7,7 +7,7 @@ import pytest
 from raftd.ha.local.settings import Settings
 from raftd.workloads import keys
 from raftd.workloads.set_records import EXCLUSIVE, FENCE, Risk
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import UNIT, make_world
 from tests.raftd.ha.agent.elections_disks import DIRECTORY, IP, MOUNT, SHARED, disk_world
 from tests.raftd.ha.agent.steps import (
@@ -91,12 +91,12 @@ def test_the_record_loses_the_address_that_its_holder_drops(disk_world):
 def test_the_record_loses_the_safeguard_that_its_holder_drops(disk_world, safeguard, settings):
     world = disk_world(node1={"settings": settings})
     assert world.record().needs.safeguards == (safeguard,)
-    assert status(world, "node2") is Status.CANNOT_START
+    assert status(world, "node2") is QueueStatus.CANNOT_START
     world["node1"].settings = Settings(USUAL)
     world["node1"].reload_elect()
     world.run(5)
     assert world.record().needs.safeguards == ()
-    assert (status(world, "node2"), starts(world)) == (Status.WAITS, 1)
+    assert (status(world, "node2"), starts(world)) == (QueueStatus.WAITS, 1)
 
 
 # ---- local data
@@ -156,7 +156,7 @@ def test_a_move_never_stops_a_service_with_local_data(world):
     """The standbys have not yet noticed that they are vetoed."""
     for name in ("node2", "node3"):
         world[name].agent.recorded._read_at = world.now + 5
-    assert status(world, "node2") is Status.WAITS
+    assert status(world, "node2") is QueueStatus.WAITS
     move_request(world, "node2")
     world.run(3)
     assert (world.running(), starts(world)) == (["node1"], 1)

@@ -9,7 +9,7 @@ from raftd.errors import OutcomeUnknown
 from raftd.ha.agent.agent import Agent
 from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.agent.queue import Queue
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 
 
 class Place(QueuePlace):
@@ -17,7 +17,7 @@ class Place(QueuePlace):
     lease = 1
 
     def __init__(self):
-        self.state = Status.WAITS
+        self.state = QueueStatus.WAITS
 
 
 class UnreliableQueue(Queue):
@@ -25,7 +25,7 @@ class UnreliableQueue(Queue):
 
     def __init__(self, dice):
         self.unit, self.dice = "app.service", dice
-        self.stored, self.delayed, self.works = Status.WAITS, None, True
+        self.stored, self.delayed, self.works = QueueStatus.WAITS, None, True
 
     def own(self, place):
         return SimpleNamespace(state=self.stored)
@@ -49,7 +49,10 @@ def test_a_write_with_an_unknown_outcome_leaves_no_outdated_status(seed):
         state=SimpleNamespace(name="WAITING"),
     )
     for _ in range(200):
-        status, queue.works = dice.choice([Status.WAITS, Status.BROKEN]), dice.random() < 0.5
+        status, queue.works = (
+            dice.choice([QueueStatus.WAITS, QueueStatus.BROKEN]),
+            dice.random() < 0.5,
+        )
         Agent.publish_status(agent, status)
         if queue.works or dice.random() < 0.5:
             queue.stored, queue.delayed = queue.delayed or queue.stored, None

@@ -12,7 +12,7 @@ import random
 import pytest
 
 from raftd.ha.local.settings import Settings
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_disks import DIRECTORY, disk_world
 from tests.raftd.ha.agent.elections_faults import (
@@ -84,7 +84,7 @@ def assert_runs_again(world):
         for machine in world.machines.values():
             machine.boot()  # A watchdog may still reset its host, and an agent may still exit.
         states = [*world.states().values()]
-        return states.count(Status.RUNS) == 1 and len(states) == len(NODES)
+        return states.count(QueueStatus.RUNS) == 1 and len(states) == len(NODES)
 
     for _ in range(2):  # The first holder may yet yield to a host that has just returned.
         seconds_until(world, is_settled, 150)

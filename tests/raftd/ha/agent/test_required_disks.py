@@ -10,7 +10,7 @@ from raftd.errors import CallFailed, NoQuorum
 from raftd.ha.agent.queue import Queue
 from raftd.workloads import disks as records
 from raftd.workloads import keys
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import UNIT, Machine, make_world
 from tests.raftd.ha.agent.elections_faults import assert_recovers, usual_faults
 from tests.raftd.ha.agent.elections_host import FakeCommand, FakeFiles
@@ -102,10 +102,10 @@ def test_a_holder_that_loses_the_dependency_continues_and_later_releases_the_dis
     world.run(3)
     world["node1"].reload_elect()
     world.run(5)
-    assert status(world, "node1") is Status.RUNS
+    assert status(world, "node1") is QueueStatus.RUNS
     world["node1"].end("signal")
     world.run(8)
-    assert (status(world, "node1"), disk.mounted) == (Status.CANNOT_START, set())
+    assert (status(world, "node1"), disk.mounted) == (QueueStatus.CANNOT_START, set())
 
 
 def test_an_edit_without_a_reload_is_noticed_before_the_start(three, disk):
@@ -114,7 +114,7 @@ def test_an_edit_without_a_reload_is_noticed_before_the_start(three, disk):
     edit(disk, world["node2"], reloads=False)
     world["node1"].stop_elect()
     world.run(5)
-    assert status(world, "node2") is Status.CANNOT_START
+    assert status(world, "node2") is QueueStatus.CANNOT_START
 
 
 @pytest.mark.parametrize("is_partly_running", [False, True])

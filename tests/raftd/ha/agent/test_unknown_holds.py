@@ -6,7 +6,7 @@ import pytest
 
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.steps import held_world, resume, starts, three
 
@@ -29,7 +29,7 @@ def test_an_agent_that_cannot_read_its_hold_leaves_the_service_alone(world):
     holder.heal()
     holder.elect()
     world.run(10)
-    assert (world.states()["node1"], starts(world)) == (Status.HELD, 1)
+    assert (world.states()["node1"], starts(world)) == (QueueStatus.HELD, 1)
 
 
 def test_a_holder_that_cannot_read_its_hold_keeps_its_service_and_its_deadline(three):
@@ -67,7 +67,7 @@ def test_a_standby_is_eligible_again_when_the_remote_hold_becomes_readable(world
     standby.files.unreadable = {"holder"}
     standby.kill_elect()
     world.run(5)
-    assert Status.of(world.states()["node2"]) is Status.CANNOT_START
+    assert QueueStatus.of(world.states()["node2"]) is QueueStatus.CANNOT_START
     standby.files.unreadable = set()
     world.run(5)
-    assert (world.states()["node2"], standby.files.holder) == (Status.WAITS, "")
+    assert (world.states()["node2"], standby.files.holder) == (QueueStatus.WAITS, "")

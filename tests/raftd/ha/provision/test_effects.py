@@ -6,7 +6,7 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.provision import conflicts, effects, plan
 from raftd.workloads.agents import Report
 from raftd.workloads.services import Candidate
-from raftd.workloads.status import Status
+from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.provision.setups import apply, ask, change, elected, running
 from tests.raftd.ha.unit_graph import APP, IP, graph
 
@@ -15,7 +15,9 @@ __all__ = ["elected"]
 
 def test_a_lock_that_another_set_holds_is_refused(own):
     made, _ = apply(own, ask("app 192.0.2.10/24"))
-    ours, theirs = (Candidate("node2", 1, f"{Status.PART}{n}", 0) for n in (APP, "mail.target"))
+    ours, theirs = (
+        Candidate("node2", 1, f"{QueueStatus.PART}{n}", 0) for n in (APP, "mail.target")
+    )
     for lock in (APP, IP, "raftd-address@192.0.2.10"):
         conflicts.check_locks(made, {lock: [ours, theirs], "other.service": [theirs]})
         with pytest.raises(Failure, match=r"mail\.target on node2 holds the lock of (app|192)"):

@@ -11,7 +11,7 @@ from raftd.ha.provision import plan, recording, safety
 from raftd.ha.systemd.unit_set import SetUnit
 from raftd.workloads.services import Candidate
 from raftd.workloads.set_records import DataClaim, Needs, SetRecord
-from raftd.workloads.status import VETOED, Status
+from raftd.workloads.status import VETOED, QueueStatus
 from tests.raftd.ha.provision.setups import apply, ask
 from tests.raftd.ha.unit_graph import APP, graph
 
@@ -140,7 +140,7 @@ def test_the_fence_of_a_shared_disk_is_dropped_only_with_an_accepted_risk(host, 
 def test_a_veto_for_data_that_was_recorded_during_the_command_is_no_failure(host):
     units = graph()
     checker = recording.Recording(None, plan.make(ask("app"), units), units, ())
-    vetoed = Candidate("node1", 1, f"{Status.CANNOT_START}{VETOED}its data is on node2", 0)
+    vetoed = Candidate("node1", 1, f"{QueueStatus.CANNOT_START}{VETOED}its data is on node2", 0)
     assert not checker.explains(vetoed)
     host.record = SetRecord(APP, Needs(local_data=DATA), ON_NODE2)
     assert checker.explains(vetoed)

@@ -68,7 +68,7 @@ class Model:
             case _:
                 return self._change_leases(state, command, revision)
 
-    def _accepts(self, change: commands.Change) -> bool:
+    def _accepts(self, change: commands.KeyWrite) -> bool:
         if not isinstance(change, Put) or not change.lease:
             return True
         return change.lease in self.leases and not self.leases[change.lease].closed
@@ -134,7 +134,7 @@ def find(state: State, wanted: commands.Range) -> tuple[tuple[Item, ...], bool]:
     return tuple(state[key] for key in keys[: wanted.limit]), len(keys) > wanted.limit
 
 
-def _change(state: State, change: commands.Change, revision: int) -> int:
+def _change(state: State, change: commands.KeyWrite, revision: int) -> int:
     """Returns how many keys were changed."""
     if isinstance(change, Put):
         old = state.get(change.key, Item(change.key, b"", revision, 0, 0))
@@ -150,7 +150,7 @@ def _change(state: State, change: commands.Change, revision: int) -> int:
     return len(keys)
 
 
-def _covers(change: commands.Change, put: commands.Change) -> bool:
+def _covers(change: commands.KeyWrite, put: commands.KeyWrite) -> bool:
     if not isinstance(put, Put):
         return False
     if isinstance(change, DeletePrefix):
@@ -158,7 +158,7 @@ def _covers(change: commands.Change, put: commands.Change) -> bool:
     return change.key == put.key
 
 
-def _puts(before: State, txn: Txn) -> Iterator[commands.Change]:
+def _puts(before: State, txn: Txn) -> Iterator[commands.KeyWrite]:
     """All changes that would be made."""
     each: Operation
     for each in txn.otherwise if _failed(before, txn) else txn.then:
