@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 import click
 
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing import suggestions
 from raftctl.parsing.options import Group
 from raftd import __version__
@@ -89,7 +89,7 @@ def root(ctx: click.Context) -> None:
 
     raftctl connects to the node on this host, which need not be the leader.
     """
-    ctx.ensure_object(CommandSession)
+    ctx.ensure_object(CommandConnection)
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -115,9 +115,9 @@ def main(argv: Sequence[str] | None = None) -> int:
 def _run(argv: Sequence[str] | None) -> int:
     # Ctrl-C can come between the creation of one of the library's coroutines and its first step.
     warnings.filterwarnings("ignore", "coroutine .* was never awaited", RuntimeWarning)
-    session = CommandSession()
+    connection = CommandConnection()
     try:
-        result = root.main(argv, prog_name="raftctl", standalone_mode=False, obj=session)
+        result = root.main(argv, prog_name="raftctl", standalone_mode=False, obj=connection)
     except (ReaderGone, BrokenPipeError):
         raise
     except SystemExit:
@@ -131,7 +131,7 @@ def _run(argv: Sequence[str] | None) -> int:
             return ExitCode.FAILED  # a message would appear in the user's command line
         return _report(error)
     finally:
-        session.close()
+        connection.close()
     return result if isinstance(result, int) else ExitCode.OK
 
 

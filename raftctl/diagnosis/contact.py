@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from raftd.ha.cluster import node_calls
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 
 _PEER_TIMEOUT_MS = 500
 """How long the node waits for other members. A member that is down delays a command this long."""
@@ -19,9 +19,9 @@ period. A silent member that still has a lock afterwards is renewing it through 
 class Contact:
     """The leader's contact with each member at one time."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, connection: NodeConnection) -> None:
         """Fetch the status. Raises Failure."""
-        self.status = session.do(node_calls.status(_PEER_TIMEOUT_MS))
+        self.status = connection.do(node_calls.status(_PEER_TIMEOUT_MS))
 
     def why_unconfirmed(self, node: str) -> str:
         """Return why the states that the node's agents have published may be outdated, or ""."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.cluster.survey import Survey
 from raftd.workloads import preferences
 
@@ -17,10 +17,10 @@ def hints(unit: str, found: Survey) -> Iterator[str]:
         yield f"{unit} does not fail back until you run `raftctl undrain {node}`"
 
 
-def all_hints(session: Session) -> list[str]:
+def all_hints(connection: NodeConnection) -> list[str]:
     """Return the hints for all units, or none if the caller cannot read the store."""
     try:
-        found = Survey(session)
+        found = Survey(connection)
     except Failure:
         return []
     return [hint for unit in sorted(found.units) for hint in hints(unit, found)]

@@ -21,8 +21,8 @@ from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import discovery
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.cluster.findings import is_critical, make
-from raftd.ha.cluster.session import Session
 from raftd.ha.systemd import services
 
 SYSTEM_DIRECTORY = Path("/etc/raftd")
@@ -31,17 +31,17 @@ _TIMEOUT_S = 60
 _FULL_BYTES = 16 << 20
 
 
-def configurations(session: Session) -> list[Path]:
+def configurations(connection: NodeConnection) -> list[Path]:
     """Return the configuration files of the nodes that the command line can refer to.
 
     The list is empty if a socket was specified, because a socket does not identify a file."""
-    if session.socket or (not session.node and os.environ.get(VARIABLE)):
+    if connection.socket or (not connection.node and os.environ.get(VARIABLE)):
         return []
     own = Path(os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config"), "raftd")  # noqa: PTH111 - it never raises
     files: list[Path] = []
     for directory in (SYSTEM_DIRECTORY, own):
         with suppress(OSError):
-            files += sorted(directory.glob(f"{session.node or '*'}.toml"))
+            files += sorted(directory.glob(f"{connection.node or '*'}.toml"))
     return files
 
 

@@ -10,7 +10,7 @@ from shlex import quote
 from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.base.text import clean
 from raftd.ha.cluster import survey
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.systemd.unit import ip_of
 from raftd.workloads.agents import Report, outside_mount_advice
 from raftd.workloads.services import Candidate, agent_of
@@ -19,10 +19,10 @@ from raftd.workloads.services import Candidate, agent_of
 class SwitchoverWarnings:
     """Create it before the switchover, in which the old holder's report disappears."""
 
-    def __init__(self, session: Session, queues: Mapping[str, list[Candidate]]) -> None:
+    def __init__(self, connection: NodeConnection, queues: Mapping[str, list[Candidate]]) -> None:
         self._reports: dict[tuple[str, str], Report] = {}
         with suppress(Failure):
-            self._reports = survey.reports(session, queues)
+            self._reports = survey.reports(connection, queues)
 
     def report(self, unit: str, node: str) -> Report:
         return self._reports.get((unit, node), Report())

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from raftctl.output import json_fields, table
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.output.table import Cell, Column
 from raftd.client.calls import as_bytes, wire
 from raftd.client.values import Item, Text
@@ -17,7 +17,7 @@ _MAX_CHARACTER_BYTES = 4
 
 
 def show(
-    session: CommandSession,
+    connection: CommandConnection,
     pages: Iterable[Sequence[Item]],
     *,
     keys_only: bool = False,
@@ -27,17 +27,17 @@ def show(
 
     A page has a LEASE column only if one of its keys has a lease. The table header is printed again
     whenever the columns change."""
-    printer = session.printer
+    printer = connection.printer
     heads: Sequence[Column] = ()
     for page in pages:
-        if session.json:
+        if connection.json:
             for item in page:
                 printer.json(json_fields.item_json(item, base64=base64, keys_only=keys_only))
         elif keys_only:
             printer.lines(_shown(item.key, base64) for item in page)
         else:
             before, heads = heads, _heads(page)
-            lines = _table(session, page, heads, base64)
+            lines = _table(connection, page, heads, base64)
             printer.lines(lines[1:] if heads is before else lines)
 
 
@@ -46,10 +46,10 @@ def _heads(page: Sequence[Item]) -> Sequence[Column]:
 
 
 def _table(
-    session: CommandSession, page: Sequence[Item], heads: Sequence[Column], base64: bool
+    connection: CommandConnection, page: Sequence[Item], heads: Sequence[Column], base64: bool
 ) -> list[str]:
     """Format one page as a table. On a terminal, values are truncated to fit the line."""
-    printer = session.printer
+    printer = connection.printer
     rows = []
     for item in page:
         lease = [str(item.lease or "-")] if heads is _WITH_LEASES else []

@@ -12,7 +12,7 @@ from socket import if_nameindex
 import click
 from click.shell_completion import CompletionItem
 
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftd.client import calls
 from raftd.ha.base.failure import Failure
 from raftd.ha.systemd import services
@@ -90,11 +90,11 @@ def complete_record_items(
 ) -> list[CompletionItem]:
     """Complete the items in the record of the unit on the command line."""
 
-    def items(session: CommandSession, _start: str) -> list[str]:
+    def items(connection: CommandConnection, _start: str) -> list[str]:
         from raftd.ha.cluster import records, survey  # noqa: PLC0415
 
         word = ctx.params.get("unit") or next(iter(ctx.args), "")
-        return records.read(session, survey.unit_named(session, word), stale=True).needs.items
+        return records.read(connection, survey.unit_named(connection, word), stale=True).needs.items
 
     return _completed(ctx, start, items)
 
@@ -123,10 +123,10 @@ def complete_subjects(
 ) -> list[CompletionItem]:
     """Complete the subjects of the current findings that have the code on the command line."""
 
-    def subjects(session: CommandSession, _start: str) -> list[str]:
+    def subjects(connection: CommandConnection, _start: str) -> list[str]:
         from raftd.ha.cluster import node_calls  # noqa: PLC0415
 
-        findings = session.do(node_calls.status()).findings
+        findings = connection.do(node_calls.status()).findings
         return [finding.subject for finding in findings if finding.code == ctx.params["code"]]
 
     return _completed(ctx, start, subjects)
@@ -138,19 +138,19 @@ def complete_mutes(
     """Complete the code or the subject of a stored mute."""
     prefix = MUTES if argument.name == "code" else f"{MUTES}{ctx.params['code']}/"
 
-    def names(session: CommandSession, start: str) -> list[str]:
-        return sorted({key[len(prefix) :].rstrip("/") for key in _keys(session, prefix + start)})
+    def names(connection: CommandConnection, start: str) -> list[str]:
+        return sorted({key[len(prefix) :].rstrip("/") for key in _keys(connection, prefix + start)})
 
     return _completed(ctx, start, names)
 
 
 def _completed(
-    ctx: click.Context, start: str, find: Callable[[CommandSession, str], list[str]]
+    ctx: click.Context, start: str, find: Callable[[CommandConnection, str], list[str]]
 ) -> list[CompletionItem]:
-    session = ctx.ensure_object(CommandSession)
-    session.timeout = TIMEOUT_S
+    connection = ctx.ensure_object(CommandConnection)
+    connection.timeout = TIMEOUT_S
     try:
-        found = find(session, start)
+        found = find(connection, start)
     except (Failure, LookupError, TypeError, ValueError):
         return []  # a message would appear in the user's command line
     return [CompletionItem(word) for word in found if _can_offer(word, start)]
@@ -166,54 +166,54 @@ def _can_offer(word: str, start: str) -> bool:
     return not re.search(r"[`\ufffd]|\\(?!\w)", word[len(start) :])
 
 
-def _members(session: CommandSession, _start: str) -> list[str]:
+def _members(connection: CommandConnection, _start: str) -> list[str]:
     from raftd.ha.cluster import node_calls  # noqa: PLC0415
 
-    return [member.name for member in session.do(node_calls.status()).members]
+    return [member.name for member in connection.do(node_calls.status()).members]
 
 
-def _clients(session: CommandSession, _start: str) -> list[str]:
+def _clients(connection: CommandConnection, _start: str) -> list[str]:
     from raftd.ha.cluster import node_calls  # noqa: PLC0415
 
-    return [client.name for client in session.do(node_calls.clients(stale=True))]
+    return [client.name for client in connection.do(node_calls.clients(stale=True))]
 
 
-def _keys(session: CommandSession, start: str) -> list[str]:
+def _keys(connection: CommandConnection, start: str) -> list[str]:
     # A stale read needs no quorum, and outdated keys are harmless here.
-    page = session.do(calls.keys(start, limit=MAX_KEYS, stale=True))
+    page = connection.do(calls.keys(start, limit=MAX_KEYS, stale=True))
     return list(dict.fromkeys(_to_next_slash(item.key, len(start)) for item in page.items))
 
 
-def _locks(session: CommandSession, _start: str) -> list[str]:
+def _locks(connection: CommandConnection, _start: str) -> list[str]:
     from raftd.ha.cluster import lease_calls  # noqa: PLC0415
 
-    claims = session.do(lease_calls.claims(stale=True))
+    claims = connection.do(lease_calls.claims(stale=True))
     names = (claim.lock.decode(errors="replace") for claim in claims)
     # Hide raftd's internal locks; `raftctl units` shows them.
     return [name for name in dict.fromkeys(names) if not name.startswith("raftd/")]
 
 
-def _jobs(session: CommandSession, start: str) -> list[str]:
-    return [key.removeprefix(JOBS) for key in _keys(session, JOBS + start)]
+def _jobs(connection: CommandConnection, start: str) -> list[str]:
+    return [key.removeprefix(JOBS) for key in _keys(connection, JOBS + start)]
 
 
-def _disks(session: CommandSession, start: str) -> list[str]:
-    return [key.removeprefix(DISKS) for key in _keys(session, DISKS + start)]
+def _disks(connection: CommandConnection, start: str) -> list[str]:
+    return [key.removeprefix(DISKS) for key in _keys(connection, DISKS + start)]
 
 
-def _disk_users(session: CommandSession, start: str) -> list[str]:
-    return [key.split("/")[2] for key in _keys(session, DISK_USERS + start)]
+def _disk_users(connection: CommandConnection, start: str) -> list[str]:
+    return [key.split("/")[2] for key in _keys(connection, DISK_USERS + start)]
 
 
-def _recorded_units(session: CommandSession, start: str) -> list[str]:
-    keys = _keys(session, SERVICES + start)
+def _recorded_units(connection: CommandConnection, start: str) -> list[str]:
+    keys = _keys(connection, SERVICES + start)
     return [key.removeprefix(SERVICES).removesuffix(".service") for key in keys]
 
 
-def _units(session: CommandSession, _start: str) -> list[str]:
+def _units(connection: CommandConnection, _start: str) -> list[str]:
     from raftd.ha.cluster.survey import units  # noqa: PLC0415
 
-    return [name.removesuffix(".service") for name in units(session, stale=True)]
+    return [name.removesuffix(".service") for name in units(connection, stale=True)]
 
 
 def _to_next_slash(text: str, begin: int) -> str:

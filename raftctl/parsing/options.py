@@ -14,16 +14,16 @@ from typing import Any
 import click
 from click.shell_completion import CompletionItem
 
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing import shells, suggestions
 from raftd import quantities
 from raftd.client import discovery
 from raftd.ha.base.exit_codes import ExitCode
-from raftd.ha.cluster.session import DEFAULT_TIMEOUT
+from raftd.ha.cluster.connection import DEFAULT_TIMEOUT
 from raftd.interrupts import ExitOnInterrupt
 
 SETTINGS: dict[str, Any] = {"help_option_names": ["-h", "--help"], "max_content_width": 80}
-pass_session = click.make_pass_decorator(CommandSession, ensure=True)
+pass_connection = click.make_pass_decorator(CommandConnection, ensure=True)
 
 
 def duration(text: str, low: str = "1ms", high: str = "1d") -> float:
@@ -41,7 +41,7 @@ def duration(text: str, low: str = "1ms", high: str = "1d") -> float:
 
 def _keep(ctx: click.Context, option: click.Parameter, value: Any) -> None:
     if value is not None and option.name is not None:
-        setattr(ctx.ensure_object(CommandSession), option.name, value)
+        setattr(ctx.ensure_object(CommandConnection), option.name, value)
 
 
 def _complete_nodes(

@@ -20,8 +20,8 @@ from raftd.errors import CallFailed
 from raftd.exit_status import ExitStatus
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import survey
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.cluster.keys import below
-from raftd.ha.cluster.session import Session
 from raftd.ha.local.files import Files
 from raftd.node.keys.keyring import Keyring
 from raftd.raft.configuration import Roster
@@ -87,16 +87,16 @@ def join(invitation: Invitation) -> dict[str, object]:
 
 def _list_missing(node: LocalNode, others: set[str]) -> list[str] | None:
     """Print what the `others` have and this host lacks. Return those services, or None."""
-    with closing(Session()) as session:
-        session.socket = str(node.config.socket)
+    with closing(NodeConnection()) as connection:
+        connection.socket = str(node.config.socket)
         try:
-            if not node.config.etcd.listen and others.intersection(below(session, ETCD_MEMBERS)):
+            if not node.config.etcd.listen and others.intersection(below(connection, ETCD_MEMBERS)):
                 click.echo(
                     f"Other members have an etcd port, but {node.name} has none. Add an [etcd]"
                     f" table to\n{node.file}, and run `raftctl restart`."
                 )
             missing = sorted(
-                {*survey.units(session), *survey.elected(session)} - Files("").elected()
+                {*survey.units(connection), *survey.elected(connection)} - Files("").elected()
             )
         except Failure:
             click.echo("To see which services this host should also run, use `raftctl units`.")

@@ -8,8 +8,8 @@ import sys
 
 from raftctl.cli import main
 from raftd.client.blocking import BlockingConnection
-from raftd.ha.cluster import session
+from raftd.ha.cluster import connection
 
 if __name__ == "__main__":
-    session.BlockingConnection = lambda path, _: BlockingConnection(path, 20)
+    connection.BlockingConnection = lambda path, _: BlockingConnection(path, 20)
     sys.exit(main())

@@ -7,7 +7,7 @@ import pytest
 
 from raftctl.commands.cluster import members_units
 from raftd.ha.base.exit_codes import ExitCode
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.workloads import agents, preferences, services
 from raftd.workloads.keys import HOLDS, MOVES, MUTES, PREFERENCES, SERVICES, place_of, report_of
 from raftd.workloads.preferences import Preference
@@ -141,19 +141,19 @@ def test_an_eviction_keeps_the_record_of_a_standby_that_has_just_started(raftctl
 
 
 def test_the_standby_of_a_removed_member_leaves_the_queue(store):
-    members_units.dequeue(Session(), "node2")
+    members_units.dequeue(NodeConnection(), "node2")
     assert (store.get(HOLDER), store.get(STANDBY)) == (QueueStatus.RUNS, None)
 
 
 def test_a_removed_member_keeps_a_lock_that_it_has_just_acquired(store):
     store.before_transaction(lambda: store.set(HOLDER, None))
-    members_units.dequeue(Session(), "node2")
+    members_units.dequeue(NodeConnection(), "node2")
     assert store.get(STANDBY) == QueueStatus.WAITS
 
 
 def test_a_removed_member_stays_in_the_queue_of_a_service_in_maintenance_mode(store):
     store.set(HOLDER, QueueStatus.HELD_SILENT)
-    members_units.dequeue(Session(), "node2")
+    members_units.dequeue(NodeConnection(), "node2")
     assert store.get(STANDBY) == QueueStatus.WAITS
 
 

@@ -14,7 +14,7 @@ from raftctl.parsing import suggestions
 from raftd.client.errors import CallError
 from raftd.client.refusals import explain
 from raftd.ha.base import exit_codes
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.varlink.protocol import INTERFACES, interface_text
 from tests.raftctl.conftest import Raftctl
 from tests.support.canned import base64
@@ -345,7 +345,7 @@ def test_an_answer_with_other_fields_is_reported(
 def test_raftctl_debug_shows_the_traceback(
     daemon: FakeDaemon, raftctl: Raftctl, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Session, "do", lambda *_: {}["status"])
+    monkeypatch.setattr(NodeConnection, "do", lambda *_: {}["status"])
     result = raftctl("status")
     assert result.err == (
         "raftctl: unexpected error: KeyError: 'status'; set RAFTCTL_DEBUG=1 for a traceback\n"

@@ -115,7 +115,7 @@ class KeyStore:
         self._interferences[self._transactions + number] = interfere
 
     def do(self, call: Call[T]) -> T:
-        """Make a typed call without a fake node, in place of `Session.do`."""
+        """Make a typed call without a fake node, in place of `NodeConnection.do`."""
         reply = self.answers[call.method.rpartition(".")[2]](call.parameters)
         if isinstance(reply, Error):
             return call.refused(CallError(reply.name, dict(reply.parameters)))

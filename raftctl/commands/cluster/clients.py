@@ -13,11 +13,11 @@ import msgspec
 from raftctl.commands.cluster.clients_ca import ca
 from raftctl.commands.cluster.clients_key import key
 from raftctl.output import table
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.output.table import Cell, Column
 from raftctl.parsing import arguments, pem_file
 from raftctl.parsing.completion import complete_clients, complete_files, complete_keys
-from raftctl.parsing.options import Group, pass_session
+from raftctl.parsing.options import Group, pass_connection
 from raftd import pem
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -55,15 +55,15 @@ clients.add_command(ca)
 @click.option(
     "--stale", is_flag=True, help="Read this node's local copy. Does not require a quorum."
 )
-@pass_session
-def list_clients(session: CommandSession, stale: bool) -> None:
+@pass_connection
+def list_clients(connection: CommandConnection, stale: bool) -> None:
     """List the clients and their permissions.
 
     Certificates are identified by the first digits of their SHA-256 fingerprint.
     """
-    found = session.do(node_calls.clients(stale=stale))
-    printer = session.printer
-    if session.json:
+    found = connection.do(node_calls.clients(stale=stale))
+    printer = connection.printer
+    if connection.json:
         for each in found:
             printer.json(_as_json(each))
     elif found:
@@ -124,9 +124,9 @@ def _name(_ctx: click.Context, _argument: click.Parameter, name: str | None) -> 
     help='Keep the client logged in if the password is the same, and print "unchanged" if there was'
     " nothing to do. Use this in playbooks.",
 )
-@pass_session
+@pass_connection
 def add(
-    session: CommandSession,
+    connection: CommandConnection,
     /,
     name: str,
     file: str | None,
@@ -171,19 +171,21 @@ def add(
         common_name=common_name,
         if_changed=if_changed,
     )
-    added = session.do(node_calls.add_client(wanted))
+    added = connection.do(node_calls.add_client(wanted))
     client = added.client
     warnings = [*added.warnings, *_password_warnings(new_password or "")]
     for warning in warnings:
         _warn(warning)
-    if session.json:
+    if connection.json:
         outcome = {"existed": added.existed, "changed": added.changed, "warnings": warnings}
-        session.printer.json(_as_json(client) | outcome)
+        connection.printer.json(_as_json(client) | outcome)
     else:
         done = "updated" if added.existed else "added"
         if if_changed and not added.changed:
             done = "unchanged"
-        session.printer.lines([clean(f"{done} {name} ({_credentials(client)}): {_rights(client)}")])
+        connection.printer.lines(
+            [clean(f"{done} {name} ({_credentials(client)}): {_rights(client)}")]
+        )
 
 
 def _read_password(name: str) -> str:
@@ -217,8 +219,8 @@ def _certificates_in(file: str) -> str:
 
 @clients.command(examples="raftctl clients remove patroni")
 @click.argument("name", shell_complete=complete_clients, callback=_name)
-@pass_session
-def remove(session: CommandSession, /, name: str) -> None:
+@pass_connection
+def remove(connection: CommandConnection, /, name: str) -> None:
     """Remove a client and revoke its access.
 
     The client's connections are closed, its tokens are revoked, and its leases expire. Keys that
@@ -227,16 +229,16 @@ def remove(session: CommandSession, /, name: str) -> None:
     Once this command has returned, no node accepts the client's writes or keep-alives. A node that
     cannot reach the leader continues to serve stale data to the client until the node catches up.
     """
-    removed = session.do(node_calls.remove_client(name))
+    removed = connection.do(node_calls.remove_client(name))
     if not removed.existed:
         message = f'client "{name}" does not exist: run `raftctl clients` to list the clients'
         raise Failure(message, ExitCode.NOT_FOUND)
     for warning in removed.warnings:
         _warn(warning)
-    if session.json:
-        session.printer.json({"name": name, "removed": True, "warnings": removed.warnings})
+    if connection.json:
+        connection.printer.json({"name": name, "removed": True, "warnings": removed.warnings})
     else:
-        session.printer.lines([f"removed {clean(name)}"])
+        connection.printer.lines([f"removed {clean(name)}"])
 
 
 def _warn(message: str) -> None:

@@ -7,8 +7,8 @@ import sys
 import click
 import msgspec
 
-from raftctl.output.command_session import CommandSession
-from raftctl.parsing.options import Command, pass_session
+from raftctl.output.command_connection import CommandConnection
+from raftctl.parsing.options import Command, pass_connection
 from raftd.client import calls
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -19,15 +19,15 @@ from raftd.workloads.keys import ETCD_EXPORTED, ETCD_PORTS
 
 
 @click.command(cls=Command, examples="raftctl clients ca > ca.pem")
-@pass_session
-def ca(session: CommandSession) -> None:
+@pass_connection
+def ca(connection: CommandConnection) -> None:
     """Print the CA bundle that clients use to verify the nodes.
 
     The bundle contains one CA certificate for each member. Clients on a member's host can use the
     file /var/lib/raftd-ca/NODE.pem, which the node keeps current. Give all others a new bundle
     after each membership change. The status warns while root's last export lacks a member.
     """
-    listed = session.do(node_calls.authorities())
+    listed = connection.do(node_calls.authorities())
     authorities = [authority for authority in listed if authority.certificate]
     members_without_ca = [authority.member for authority in listed if not authority.certificate]
     why = "a node generates one when it starts with an https:// address and no cert_file in [etcd]"
@@ -38,27 +38,27 @@ def ca(session: CommandSession) -> None:
         warning = f"this file has no CA certificate for {', '.join(members_without_ca)}: {why}"
         print(f"raftctl: warning: {clean(warning)}", file=sys.stderr)
     certificates = [authority.certificate for authority in listed if authority.certificate]
-    if session.json:
+    if connection.json:
         for authority in authorities:
-            session.printer.json(msgspec.to_builtins(authority))
+            connection.printer.json(msgspec.to_builtins(authority))
     else:
         for certificate in certificates:
-            session.printer.lines(map(clean, certificate.splitlines()))
-    session.printer.flush()  # a bundle that could not be written is no export
+            connection.printer.lines(map(clean, certificate.splitlines()))
+    connection.printer.flush()  # a bundle that could not be written is no export
     try:
         bundle = "".join(certificates)
-        if not sys.stdout.isatty() and bundle not in below(session, ETCD_EXPORTED).values():
-            session.do(calls.put(ETCD_EXPORTED, bundle, None))
+        if not sys.stdout.isatty() and bundle not in below(connection, ETCD_EXPORTED).values():
+            connection.do(calls.put(ETCD_EXPORTED, bundle, None))
     except Failure as failure:
         if failure.code != ExitCode.NOT_PERMITTED:
             print(clean(f"raftctl: warning: cannot record the export: {failure}"), file=sys.stderr)
 
 
-def reminder(session: CommandSession) -> dict[str, str]:
+def reminder(connection: CommandConnection) -> dict[str, str]:
     """Return the advice for a membership change, if there is a bundle. This needs no quorum."""
     advice = "afterwards, update etcd clients' host lists and CA bundles (`raftctl clients ca`)"
     try:
-        ports = below(session, ETCD_PORTS, stale=True).values()
+        ports = below(connection, ETCD_PORTS, stale=True).values()
     except Failure:
         return {}
     return {"etcd_clients": advice} if any("BEGIN CERTIFICATE" in each for each in ports) else {}

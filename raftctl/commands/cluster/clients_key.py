@@ -8,16 +8,16 @@ from contextlib import ExitStack
 
 import click
 
-from raftctl.output.command_session import CommandSession
-from raftctl.parsing.options import Command, pass_session
+from raftctl.output.command_connection import CommandConnection
+from raftctl.parsing.options import Command, pass_connection
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 
 
 @click.command(cls=Command, examples="raftctl clients key patroni")
 @click.argument("name")
-@pass_session
-def key(session: CommandSession, /, name: str) -> None:
+@pass_connection
+def key(connection: CommandConnection, /, name: str) -> None:
     """Generate a private key and certificate for a client.
 
     This creates NAME.key and NAME.pem in the current directory. NAME.pem is a self-signed
@@ -42,11 +42,11 @@ def key(session: CommandSession, /, name: str) -> None:
     key_file, cert_file = f"{name}.key", f"{name}.pem"
     _create((key_file, 0o600, secret), (cert_file, 0o644, ssl.DER_cert_to_PEM_cert(certificate)))
     fingerprint = hashlib.sha256(certificate).hexdigest()
-    if session.json:
+    if connection.json:
         files = {"key_file": key_file, "cert_file": cert_file}
-        session.printer.json({"name": name, **files, "fingerprint": fingerprint})
+        connection.printer.json({"name": name, **files, "fingerprint": fingerprint})
     else:
-        session.printer.lines(
+        connection.printer.lines(
             [
                 (
                     f"created {key_file} and {cert_file} ({fingerprint[:16]}); next, run as root"

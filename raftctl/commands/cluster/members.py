@@ -10,11 +10,11 @@ import msgspec
 
 from raftctl.commands.cluster import members_change, members_keys, members_single
 from raftctl.output import status_view, table
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.output.table import Cell, Column
 from raftctl.parsing import pem_file
 from raftctl.parsing.completion import complete_members
-from raftctl.parsing.options import Group, pass_session
+from raftctl.parsing.options import Group, pass_connection
 from raftd import pem
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -47,21 +47,21 @@ def members(ctx: click.Context) -> None:
     waits at most twice the service's TTL or 30 seconds, whichever is longer, or for --timeout.
     """
     if ctx.invoked_subcommand is None:
-        _show(ctx.ensure_object(CommandSession))
+        _show(ctx.ensure_object(CommandConnection))
 
 
 @members.command("list", examples=_LIST)
-@pass_session
-def list_members(session: CommandSession) -> None:
+@pass_connection
+def list_members(connection: CommandConnection) -> None:
     """List the members with address, role and last contact."""
-    _show(session)
+    _show(connection)
 
 
-def _show(session: CommandSession) -> None:
-    status = session.do(node_calls.status())
+def _show(connection: CommandConnection) -> None:
+    status = connection.do(node_calls.status())
     found = sorted(status.members, key=lambda member: member.name)
-    if session.json:
-        session.printer.json({"members": msgspec.to_builtins(found)})
+    if connection.json:
+        connection.printer.json({"members": msgspec.to_builtins(found)})
         return
     rows = [
         [
@@ -72,7 +72,7 @@ def _show(session: CommandSession) -> None:
         ]
         for member in found
     ]
-    printer = session.printer
+    printer = connection.printer
     printer.lines(table.render(_COLUMNS, rows, printer.columns, printer.paint))
 
 
@@ -98,9 +98,15 @@ def _changes(command: F) -> F:
     help="Add a voter (default), or a learner, which replicates all data but does not vote.",
 )
 @_changes
-@pass_session
+@pass_connection
 def add(
-    session: CommandSession, /, name: str, address: str, voter: bool, dry_run: bool, force: bool
+    connection: CommandConnection,
+    /,
+    name: str,
+    address: str,
+    voter: bool,
+    dry_run: bool,
+    force: bool,
 ) -> None:
     """Add a new member at ADDRESS.
 
@@ -124,10 +130,10 @@ def add(
         "add", name, address=address, learner=not voter, dry_run=dry_run, force=force
     )
     try:
-        members_change.run(session, request, done)
+        members_change.run(connection, request, done)
     except Failure as failure:
         is_refused = failure.code in {ExitCode.USAGE, ExitCode.REFUSED}
-        if is_refused and (advice := members_single.advice(session, name, address, voter=voter)):
+        if is_refused and (advice := members_single.advice(connection, name, address, voter=voter)):
             raise Failure(advice, failure.code) from failure
         raise
 
@@ -135,31 +141,31 @@ def add(
 @members.command(examples="raftctl members promote node4")
 @click.argument("name", shell_complete=complete_members)
 @_changes
-@pass_session
-def promote(session: CommandSession, /, name: str, dry_run: bool, force: bool) -> None:
+@pass_connection
+def promote(connection: CommandConnection, /, name: str, dry_run: bool, force: bool) -> None:
     """Promote a learner to a voter once it has caught up."""
     request = ChangeRequest("promote", name, dry_run=dry_run, force=force)
-    members_change.run(session, request, f"{name} becomes a voter when it has caught up")
+    members_change.run(connection, request, f"{name} becomes a voter when it has caught up")
 
 
 @members.command(examples="raftctl members demote node3")
 @click.argument("name", shell_complete=complete_members)
 @_changes
-@pass_session
-def demote(session: CommandSession, /, name: str, dry_run: bool, force: bool) -> None:
+@pass_connection
+def demote(connection: CommandConnection, /, name: str, dry_run: bool, force: bool) -> None:
     """Demote a voter to a learner.
 
     The member continues to replicate all data, but no longer votes.
     """
     request = ChangeRequest("demote", name, dry_run=dry_run, force=force)
-    members_change.run(session, request, f"{name} is a learner")
+    members_change.run(connection, request, f"{name} is a learner")
 
 
 @members.command(examples=_REMOVE)
 @click.argument("name", shell_complete=complete_members)
 @_changes
-@pass_session
-def remove(session: CommandSession, /, name: str, dry_run: bool, force: bool) -> None:
+@pass_connection
+def remove(connection: CommandConnection, /, name: str, dry_run: bool, force: bool) -> None:
     """Remove a member from the cluster.
 
     The member can be running or down. If it is the leader, it transfers leadership. If the members
@@ -173,7 +179,7 @@ def remove(session: CommandSession, /, name: str, dry_run: bool, force: bool) ->
     with an empty data directory.
     """
     request = ChangeRequest("remove", name, dry_run=dry_run, force=force)
-    members_change.run(session, request, f"{name} is removed")
+    members_change.run(connection, request, f"{name} is removed")
 
 
 @members.command(examples="raftctl members replace node3 node4 host4")
@@ -181,9 +187,9 @@ def remove(session: CommandSession, /, name: str, dry_run: bool, force: bool) ->
 @click.argument("new")
 @click.argument("address")
 @_changes
-@pass_session
+@pass_connection
 def replace(
-    session: CommandSession, /, old: str, new: str, address: str, dry_run: bool, force: bool
+    connection: CommandConnection, /, old: str, new: str, address: str, dry_run: bool, force: bool
 ) -> None:
     """Replace the member OLD with NEW at ADDRESS.
 
@@ -199,16 +205,16 @@ def replace(
     """
     done = f"added {new}; it replaces {old} when it is running and has caught up"
     request = ChangeRequest("replace", old, new, address, dry_run=dry_run, force=force)
-    members_change.run(session, request, done)
+    members_change.run(connection, request, done)
 
 
 @members.command("set-address", examples=_SET_ADDRESS)
 @click.argument("name", shell_complete=complete_members)
 @click.argument("address")
 @_changes
-@pass_session
+@pass_connection
 def set_address(
-    session: CommandSession, /, name: str, address: str, dry_run: bool, force: bool
+    connection: CommandConnection, /, name: str, address: str, dry_run: bool, force: bool
 ) -> None:
     """Change the address of a member.
 
@@ -221,13 +227,13 @@ def set_address(
     """
     done = f"the other nodes now connect to {name} at {address}"
     request = ChangeRequest("set_address", name, address=address, dry_run=dry_run, force=force)
-    members_change.run(session, request, done)
+    members_change.run(connection, request, done)
 
 
 @members.command(examples="raftctl members revoke /etc/raftd/tls/crl.pem")
 @click.argument("file", type=click.Path())
-@pass_session
-def revoke(session: CommandSession, /, file: str) -> None:
+@pass_connection
+def revoke(connection: CommandConnection, /, file: str) -> None:
     """Distribute a certificate revocation list to all nodes.
 
     FILE is the crl.pem that `raftd certificates --revoke NAME` creates. Revoke a host's certificate
@@ -237,11 +243,11 @@ def revoke(session: CommandSession, /, file: str) -> None:
     """
     remedy = "specify the file crl.pem that `raftd certificates --revoke` writes"
     revoked = pem_file.read(file, pem.REVOCATION_LIST, remedy, ExitCode.REFUSED)
-    index = session.do(members_calls.revoke_certificates(revoked))
-    if session.json:
-        session.printer.json({"index": index})
+    index = connection.do(members_calls.revoke_certificates(revoked))
+    if connection.json:
+        connection.printer.json({"index": index})
     else:
-        session.printer.lines([f"all nodes reject the revoked certificates in {clean(file)}"])
+        connection.printer.lines([f"all nodes reject the revoked certificates in {clean(file)}"])
 
 
 members.add_command(members_keys.token)

@@ -13,7 +13,7 @@ from raftctl.commands.cluster import (
     members_units,
 )
 from raftctl.output import change_view
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
@@ -22,49 +22,49 @@ from raftd.ha.cluster.members_calls import ChangeOutcome, ChangeRequest
 from raftd.reports import ChangeReport
 
 
-def run(session: CommandSession, request: ChangeRequest, done: str) -> None:
+def run(connection: CommandConnection, request: ChangeRequest, done: str) -> None:
     """Make a membership change, and print its effect. `done` describes its success."""
     action, name = request.action, request.name
-    queued = members_units.queued_by(session, name) if action in {"remove", "replace"} else {}
+    queued = members_units.queued_by(connection, name) if action in {"remove", "replace"} else {}
     units = {unit: holder for unit, holder in queued.items() if holder.node == name}
     moves = bool(units) and action == "remove" and not request.dry_run
     may_wait = action != "set_address" and not request.dry_run
-    pending = members_units.pending_failovers(session) if may_wait else {}
-    if (moves or pending) and _would_succeed(session, request):
-        holders = members_units.await_failovers(session, pending) if pending else {}
+    pending = members_units.pending_failovers(connection) if may_wait else {}
+    if (moves or pending) and _would_succeed(connection, request):
+        holders = members_units.await_failovers(connection, pending) if pending else {}
         units = {unit: holders.get(unit, holder) for unit, holder in units.items()}
-        units = members_units.move_away(session, name, units) if moves else units
-    manual_steps = members_units.manual_steps(session, name, units)
-    reminder = clients_ca.reminder(session) if action in {"add", "remove", "replace"} else {}
-    outcome = session.do(members_calls.change(request))
+        units = members_units.move_away(connection, name, units) if moves else units
+    manual_steps = members_units.manual_steps(connection, name, units)
+    reminder = clients_ca.reminder(connection) if action in {"add", "remove", "replace"} else {}
+    outcome = connection.do(members_calls.change(request))
     change = outcome.report
     is_removed = action == "remove" and change.index is not None
     if is_removed and queued:
-        members_units.dequeue(session, name)
+        members_units.dequeue(connection, name)
     advice = {"next_step": members_units.cleanup(name, queued)} if is_removed else {}
     advice |= reminder if change.index or not change.refused else {}
-    if session.json:
-        session.printer.json(_as_json(outcome, advice, units))
+    if connection.json:
+        connection.printer.json(_as_json(outcome, advice, units))
     elif change.already:
-        session.printer.lines([clean(f"nothing to do: {change.refused}")])
+        connection.printer.lines([clean(f"nothing to do: {change.refused}")])
     else:
         notes = members_units.describe(name, units, is_removed=is_removed)
         notes += [*manual_steps, *advice.values()]
         # Only the file for the new host goes to standard output, so that `>` can save it.
-        say = _to_stderr if request.adds_member else session.printer.lines
-        say(_lines(session, change, notes, done))
+        say = _to_stderr if request.adds_member else connection.printer.lines
+        say(_lines(connection, change, notes, done))
         if change.configuration_file:
-            session.printer.text(change.configuration_file)
+            connection.printer.text(change.configuration_file)
         if outcome.token:
-            members_keys.print_token(session, request.new_name or name, outcome.token)
+            members_keys.print_token(connection, request.new_name or name, outcome.token)
     if change.refused and change.index is None and not change.already:
         insist = "; use --force to override" if change.forcible else ""
         raise Failure(f"refused: {change.refused}{insist}", ExitCode.REFUSED)
 
 
-def _would_succeed(session: CommandSession, request: ChangeRequest) -> bool:
+def _would_succeed(connection: CommandConnection, request: ChangeRequest) -> bool:
     dry_run = msgspec.structs.replace(request, dry_run=True)
-    trial = session.do(members_calls.change(dry_run)).report
+    trial = connection.do(members_calls.change(dry_run)).report
     return not trial.refused or (request.force and trial.forcible)
 
 
@@ -84,8 +84,13 @@ def _as_json(
     return fields
 
 
-def _lines(session: CommandSession, change: ChangeReport, notes: list[str], done: str) -> list[str]:
-    lines = [*change_view.lines(change, session.printer.columns, session.printer.paint), *notes]
+def _lines(
+    connection: CommandConnection, change: ChangeReport, notes: list[str], done: str
+) -> list[str]:
+    lines = [
+        *change_view.lines(change, connection.printer.columns, connection.printer.paint),
+        *notes,
+    ]
     if change.index is not None:
         return [*lines, clean(done)]
     return lines if change.refused else [*lines, "nothing was changed (--dry-run)"]

@@ -8,14 +8,14 @@ import socket
 
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import node_calls
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 
 _NAME = r"[A-Za-z0-9_][A-Za-z0-9._-]{0,62}"
 _ADDRESS = r"(?:(?:tls\+)?tcp://)?(?:(?:([\w.-]+)|\[(.+)\])(?::\d{1,5})?|((?:\w*:){2,}\w*))"
 """The groups are a name or IPv4 address, an IPv6 address in brackets, and one without them."""
 
 
-def advice(session: Session, name: str, address: str, *, voter: bool) -> str | None:
+def advice(connection: NodeConnection, name: str, address: str, *, voter: bool) -> str | None:
     """Return an error message with the `raftd init` command to run.
 
     Return None if the node's own error is more useful: on other nodes, and for invalid input."""
@@ -23,7 +23,7 @@ def advice(session: Session, name: str, address: str, *, voter: bool) -> str | N
     if parts is None or not re.fullmatch(_NAME, name):
         return None
     try:
-        members = session.do(node_calls.status()).members
+        members = connection.do(node_calls.status()).members
     except Failure:
         return None
     if len(members) != 1 or members[0].address:

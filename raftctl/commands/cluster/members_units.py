@@ -22,7 +22,7 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
 from raftd.ha.cluster import conditional, lease_calls, node_calls, records, survey
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.cluster.survey import Survey
 from raftd.workloads import vetoes
 from raftd.workloads.condition import Service
@@ -36,12 +36,12 @@ MOVE_TIMEOUT_S = 30.0
 Holders = dict[str, Candidate]
 
 
-def queued_by(session: Session, node: str) -> Holders:
+def queued_by(connection: NodeConnection, node: str) -> Holders:
     """Return the holder of each service that the node holds or is a standby for.
 
     This does not require a quorum."""
     try:
-        queues = survey.units(session, stale=True)
+        queues = survey.units(connection, stale=True)
     except Failure as failure:
         if failure.code == ExitCode.NO_QUORUM:  # The node is overloaded or slow.
             warning = f"warning: cannot determine which services run on {node}: {failure}"
@@ -54,13 +54,13 @@ def queued_by(session: Session, node: str) -> Holders:
     return holders
 
 
-def pending_failovers(session: Session) -> Holders:
+def pending_failovers(connection: NodeConnection) -> Holders:
     """Return the holders that seem to be dead, and whose locks a standby is waiting for."""
     try:
-        queues = survey.units(session, stale=True)
-        answering = _answering(session) if queues else set()
+        queues = survey.units(connection, stale=True)
+        answering = _answering(connection) if queues else set()
     except Failure:
-        session.close()  # a response may still be in flight
+        connection.close()  # a response may still be in flight
         return {}
     pending = {}
     for unit, queue in sorted(queues.items()):
@@ -73,37 +73,37 @@ def pending_failovers(session: Session) -> Holders:
     return pending
 
 
-def await_failovers(session: Session, pending: Holders) -> Holders:
+def await_failovers(connection: NodeConnection, pending: Holders) -> Holders:
     """Wait a limited time for the pending failovers, and return all holders afterwards."""
     try:
         ids = {holder.lease for holder in pending.values()}
-        leases = session.do(lease_calls.leases(stale=True))
+        leases = connection.do(lease_calls.leases(stale=True))
         ttls_s = [leases[lease].ttl_ms / 1000 for lease in ids if lease in leases]
-        seconds = session.timeout or max(MOVE_TIMEOUT_S, 2 * max(ttls_s, default=0))
+        seconds = connection.timeout or max(MOVE_TIMEOUT_S, 2 * max(ttls_s, default=0))
         what = f"waiting up to {seconds:g} s for {', '.join(pending)} to fail over"
         print(clean(f"{what}, because a membership change would delay that"), file=sys.stderr)
         end = time.monotonic() + seconds
-        while time.monotonic() < end and pending_failovers(session):
+        while time.monotonic() < end and pending_failovers(connection):
             time.sleep(survey.POLL_S)
-        return {unit: queue[0] for unit, queue in survey.units(session, stale=True).items()}
+        return {unit: queue[0] for unit, queue in survey.units(connection, stale=True).items()}
     except Failure:
-        session.close()
+        connection.close()
         return {}
 
 
-def _answering(session: Session) -> set[str]:
-    return session.do(node_calls.status()).responding
+def _answering(connection: NodeConnection) -> set[str]:
+    return connection.do(node_calls.status()).responding
 
 
-def dequeue(session: Session, node: str) -> None:
+def dequeue(connection: NodeConnection, node: str) -> None:
     """Take a removed node's standbys out of the queues. A lock that passed to one of them would be
     unused until its lease expires. A standby that has already become the holder keeps its lock."""
     with suppress(Failure):
-        for unit, (holder, *standbys) in survey.units(session, stale=True).items():
+        for unit, (holder, *standbys) in survey.units(connection, stale=True).items():
             leases = [standby.lease for standby in standbys if standby.node == node]
             places = [Delete(place_of(unit, lease)) for lease in leases]
             if places and not holder.status.is_held:
-                conditional.write(session, {}, *places, only_if=[survey.is_queued(unit, holder)])
+                conditional.write(connection, {}, *places, only_if=[survey.is_queued(unit, holder)])
 
 
 def cleanup(node: str, units: Holders) -> str:
@@ -117,15 +117,15 @@ def cleanup(node: str, units: Holders) -> str:
     )
 
 
-def move_away(session: Session, node: str, units: Holders) -> Holders:
+def move_away(connection: NodeConnection, node: str, units: Holders) -> Holders:
     """Try to move these services off the node, and return their holders afterwards."""
-    end = time.monotonic() + (session.timeout or MOVE_TIMEOUT_S)
+    end = time.monotonic() + (connection.timeout or MOVE_TIMEOUT_S)
     holders = dict(units)
     try:
-        answering = _answering(session)
-        moving = _ask(session, node, answering) if node in answering else []
+        answering = _answering(connection)
+        moving = _ask(connection, node, answering) if node in answering else []
         while moving:
-            cluster = Survey(session)
+            cluster = Survey(connection)
             for unit in moving:
                 holder = cluster.runs(unit)
                 if holder is not None:
@@ -135,13 +135,13 @@ def move_away(session: Session, node: str, units: Holders) -> Holders:
                 break
             time.sleep(survey.POLL_S)
     except Failure:
-        session.close()  # a response may still be in flight
+        connection.close()  # a response may still be in flight
     return holders
 
 
-def _ask(session: Session, node: str, answering: set[str]) -> list[str]:
+def _ask(connection: NodeConnection, node: str, answering: set[str]) -> list[str]:
     """Request a switchover of each service that has an eligible standby. Return those services."""
-    cluster = Survey(session)
+    cluster = Survey(connection)
     targets = {}
     for unit, (holder, *_) in cluster.units.items():
         target = cluster.next(unit)
@@ -149,11 +149,11 @@ def _ask(session: Session, node: str, answering: set[str]) -> list[str]:
             continue
         if target.works and target.node in answering and target.node not in cluster.drained:
             targets[unit] = target.node
-    warnings = SwitchoverWarnings(session, cluster.units)
+    warnings = SwitchoverWarnings(connection, cluster.units)
     for unit, name in targets.items():
         warnings.warn_about_preflight(unit, name)
         warnings.warn_about_lost_units(unit, node, name)
-        session.do(calls.txn(Txn([], [Put(f"{MOVES}{unit}", name)])))
+        connection.do(calls.txn(Txn([], [Put(f"{MOVES}{unit}", name)])))
     return list(targets)
 
 
@@ -167,16 +167,16 @@ def _is_moving(cluster: Survey, unit: str, node: str) -> bool:
     return holder.status is QueueStatus.WAITS  # The new holder has yet to start the service.
 
 
-def manual_steps(session: Session, node: str, units: Holders) -> list[str]:
+def manual_steps(connection: NodeConnection, node: str, units: Holders) -> list[str]:
     """Describe the services that do not start elsewhere if their holder `node` is removed."""
     steps = []
     for unit, holder in units.items():
         if holder.node != node:
             continue
         try:
-            record = records.read(session, unit, stale=True)
+            record = records.read(connection, unit, stale=True)
         except Failure:
-            session.close()  # a response may still be in flight
+            connection.close()  # a response may still be in flight
             break
         hazards = record.needs.unaccepted(record.claim.in_use)
         if record.data_node == node:

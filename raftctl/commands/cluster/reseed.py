@@ -5,15 +5,15 @@ from __future__ import annotations
 import click
 import msgspec
 
-from raftctl.output.command_session import CommandSession
-from raftctl.parsing.options import Command, pass_session
+from raftctl.output.command_connection import CommandConnection
+from raftctl.parsing.options import Command, pass_connection
 from raftd.ha.base import formats
 from raftd.ha.cluster import node_calls
 
 
 @click.command(cls=Command, examples="raftctl --node node2 reseed")
-@pass_session
-def reseed(session: CommandSession) -> None:
+@pass_connection
+def reseed(connection: CommandConnection) -> None:
     """Resynchronize a diverged node from the leader.
 
     Use this command if a node reports that its state has diverged from the cluster's. The node
@@ -23,14 +23,14 @@ def reseed(session: CommandSession) -> None:
     The node first saves its own keys as a backup in its data directory, and the command prints the
     file's path. Delete that file's directory when you no longer need the backup.
     """
-    session.timeout = session.timeout or 3600.0
-    reseeded = session.do(node_calls.reseed())
-    if session.json:
-        session.printer.json(msgspec.to_builtins(reseeded))
+    connection.timeout = connection.timeout or 3600.0
+    reseeded = connection.do(node_calls.reseed())
+    if connection.json:
+        connection.printer.json(msgspec.to_builtins(reseeded))
         return
     index = reseeded.snapshot.last_included_index
     size = formats.size(reseeded.snapshot.size)
     lines = [f"this node has the leader's state up to entry {index}, {size}"]
     if reseeded.saved_in:
         lines.append(f"its previous state is saved in {reseeded.saved_in}")
-    session.printer.lines(lines)
+    connection.printer.lines(lines)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import click
 
-from raftctl.output.command_session import CommandSession
-from raftctl.parsing.options import Command, pass_session
+from raftctl.output.command_connection import CommandConnection
+from raftctl.parsing.options import Command, pass_connection
 from raftd import __version__
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
@@ -13,23 +13,23 @@ from raftd.ha.cluster import node_calls
 
 
 @click.command(cls=Command)
-@pass_session
-def version(session: CommandSession) -> None:
+@pass_connection
+def version(connection: CommandConnection) -> None:
     """Show the versions of raftctl and of the daemon.
 
     If the daemon is not running, the command prints only the version of raftctl, and exits with
     status 3. `raftctl --version` does not contact the daemon.
     """
-    printer = session.printer
+    printer = connection.printer
     try:
-        daemon = session.do(node_calls.version())
+        daemon = connection.do(node_calls.version())
     except Failure:
-        if session.json:
+        if connection.json:
             printer.json({"client": __version__, "daemon": None, "node": None})
         else:
             printer.lines([f"raftctl  {__version__}"])
         raise
-    if session.json:
+    if connection.json:
         printer.json({"client": __version__, "daemon": daemon.version, "node": daemon.node})
     else:
         daemon_line = f"raftd    {daemon.version}, node {daemon.node}"

@@ -13,7 +13,7 @@ from typing import Any
 import click
 
 from raftctl.output import table
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.output.table import Cell, Column
 from raftctl.parsing.completion import (
     complete_disk_users,
@@ -21,7 +21,7 @@ from raftctl.parsing.completion import (
     complete_files,
     complete_members,
 )
-from raftctl.parsing.options import Group, pass_session
+from raftctl.parsing.options import Group, pass_connection
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -53,11 +53,11 @@ def disks(ctx: click.Context) -> None:
     """
     if ctx.invoked_subcommand is not None:
         return
-    session = ctx.ensure_object(CommandSession)
-    printer = session.printer
-    disk_by_name, _ = survey(session)
+    connection = ctx.ensure_object(CommandConnection)
+    printer = connection.printer
+    disk_by_name, _ = survey(connection)
     listed_disks = [_as_json(name, disk) for name, disk in disk_by_name.items()]
-    if session.json:
+    if connection.json:
         for disk in listed_disks:
             printer.json(disk)
     elif listed_disks:
@@ -153,8 +153,10 @@ def _hints(disk: dict[str, Any], copy: dict[str, Any]) -> Iterator[str]:
     type=click.IntRange(1, 65535),
     help="The TCP port for replication (default: the first free port from 7800).",
 )
-@pass_session
-def add(session: CommandSession, /, name: str, device: str, directory: str, **options: Any) -> None:
+@pass_connection
+def add(
+    connection: CommandConnection, /, name: str, device: str, directory: str, **options: Any
+) -> None:
     """Set up this host's copy of the disk NAME.
 
     Run this on both hosts. DEVICE must be an unused block device without a signature. The disk is
@@ -164,22 +166,22 @@ def add(session: CommandSession, /, name: str, device: str, directory: str, **op
     """
     directory = check_path(os.path.realpath(check_path(directory)))
     request = adding.Request(check_path(device), directory, **options)
-    with _changing(session, name) as (store, _):
+    with _changing(connection, name) as (store, _):
         copy = adding.add(store, request)
     message = f"{copy.node} has a copy of {name} on {copy.path}"
     if copy.peer not in copy.record.copies:
         message += f"; next, run `raftctl disks add` on {copy.peer}"
     elif copy.record.cluster and not copy.record.since_ms:
         message += f"; next, run `raftctl disks use {name} --mkfs` on the host that has the data"
-    _print(session, name, message)
+    _print(connection, name, message)
 
 
 @disks.command(examples="raftctl disks use shop --mkfs\nraftctl disks use shop")
 @_NAME
 @click.option("--mkfs", is_flag=True, help="Create the file system, and import the directory.")
 @_YES
-@pass_session
-def use(session: CommandSession, name: str, mkfs: bool, yes: bool) -> None:
+@pass_connection
+def use(connection: CommandConnection, name: str, mkfs: bool, yes: bool) -> None:
     """Declare this host's copy of NAME the current one.
 
     For a new disk, run this once with --mkfs, on the host whose directory has the data. Both copies
@@ -189,51 +191,51 @@ def use(session: CommandSession, name: str, mkfs: bool, yes: bool) -> None:
     Without --mkfs, the command recovers from the loss of the current copy: it shows which writes
     will be lost, and asks for confirmation.
     """
-    with _changing(session, name) as (store, lock):
+    with _changing(connection, name) as (store, lock):
         if mkfs:
             message = importing.create(store, load(name), lock, partial(_confirm, name, yes))
         else:
             message = choosing.use(store, load(name), partial(_confirm, name, yes))
-    _print(session, name, message)
+    _print(connection, name, message)
 
 
 @disks.command(examples="raftctl disks discard shop")
 @_NAME
 @_YES
-@pass_session
-def discard(session: CommandSession, name: str, yes: bool) -> None:
+@pass_connection
+def discard(connection: CommandConnection, name: str, yes: bool) -> None:
     """Overwrite this host's diverged copy of NAME.
 
     This resolves the split-brain that follows `raftctl disks use` on the other host. The writes
     that only this host has are lost. The other copy must be current.
     """
-    with _changing(session, name) as (store, _):
+    with _changing(connection, name) as (store, _):
         message = choosing.discard(store, load(name), partial(_confirm, name, yes))
-    _print(session, name, message)
+    _print(connection, name, message)
 
 
 @disks.command(examples="raftctl disks remove shop")
 @_NAME
 @_YES
-@pass_session
-def remove(session: CommandSession, name: str, yes: bool) -> None:
+@pass_connection
+def remove(connection: CommandConnection, name: str, yes: bool) -> None:
     """Remove this host's copy of NAME.
 
     First disable the service's agent on this host. The command erases DRBD's metadata and
     configuration, but leaves the file system on the device. Removing the last copy removes the disk
     from the cluster.
     """
-    with _changing(session, name) as (store, _):
+    with _changing(connection, name) as (store, _):
         message = choosing.remove(store, partial(_confirm, name, yes))
-    _print(session, name, message)
+    _print(connection, name, message)
 
 
 @disks.command(examples="raftctl disks separate shop app")
 @_NAME
 @click.argument("unit", shell_complete=complete_disk_users)
 @_YES
-@pass_session
-def separate(session: CommandSession, name: str, unit: str, yes: bool) -> None:
+@pass_connection
+def separate(connection: CommandConnection, name: str, unit: str, yes: bool) -> None:
     """Allow UNIT to start without the disk NAME.
 
     No host starts a service without a disk that the service has used. This command removes that
@@ -243,7 +245,7 @@ def separate(session: CommandSession, name: str, unit: str, yes: bool) -> None:
     The exit status is 5 if UNIT is not recorded as using the disk, and 6 if a host may still use
     the disk for UNIT.
     """
-    with _changing(session, name) as (store, _):
+    with _changing(connection, name) as (store, _):
         # A name without a suffix means a service, unless only a target of that name has an entry.
         _, own_entry = entry(store, elected_name(unit))
         if not own_entry:
@@ -251,11 +253,11 @@ def separate(session: CommandSession, name: str, unit: str, yes: bool) -> None:
             if target_entry:
                 unit += ".target"
         message = separating.separate(store, elected_name(unit), partial(_confirm, name, yes))
-    _print(session, name, message)
+    _print(connection, name, message)
 
 
 @contextmanager
-def _changing(session: CommandSession, name: str) -> Iterator[tuple[Store, int]]:
+def _changing(connection: CommandConnection, name: str) -> Iterator[tuple[Store, int]]:
     """Check the name, the user and the quorum. Yield the store and the disk's lock."""
     # drbdadm gives "all" and "minor-N" a special meaning.
     if not re.fullmatch(r"(?!all$|minor-)[A-Za-z][\w-]{0,30}", name, re.ASCII):
@@ -266,7 +268,7 @@ def _changing(session: CommandSession, name: str) -> Iterator[tuple[Store, int]]
         )
     if os.geteuid() != 0:
         raise Failure("only root may change disks: use sudo", ExitCode.NOT_PERMITTED)
-    store = Store(session, name, Clock())
+    store = Store(connection, name, Clock())
     store.read()
     try:
         with locked(name, store.clock) as lock:
@@ -286,8 +288,8 @@ def _confirm(name: str, yes: bool, loss: str) -> None:
         raise Failure("not confirmed, so nothing was changed", ExitCode.REFUSED)
 
 
-def _print(session: CommandSession, name: str, message: str) -> None:
-    if session.json:
-        session.printer.json({"disk": name, "message": message})
+def _print(connection: CommandConnection, name: str, message: str) -> None:
+    if connection.json:
+        connection.printer.json({"disk": name, "message": message})
     else:
-        session.printer.lines([clean(message)])
+        connection.printer.lines([clean(message)])

@@ -12,9 +12,9 @@ from raftctl.commands.ha import drain_strict, drain_targets
 from raftctl.commands.ha.eviction import HELD, NO_STANDBY, Eviction
 from raftctl.diagnosis.contact import Contact
 from raftctl.diagnosis.switchover_warnings import SwitchoverWarnings
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing.completion import complete_members
-from raftctl.parsing.options import Command, pass_session
+from raftctl.parsing.options import Command, pass_connection
 from raftd.client import calls
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -42,8 +42,8 @@ raftctl drain --strict  fail unless it is safe to power the host off
     is_flag=True,
     help="Fail unless the node's services run on other hosts and the node is safe to stop.",
 )
-@pass_session
-def drain(session: CommandSession, name: str | None, force: bool, strict: bool) -> None:
+@pass_connection
+def drain(connection: CommandConnection, name: str | None, force: bool, strict: bool) -> None:
     """Move leadership and services off a node for maintenance.
 
     NAME defaults to the local node. If the node is the leader, it transfers leadership. Its elected
@@ -68,11 +68,11 @@ def drain(session: CommandSession, name: str | None, force: bool, strict: bool) 
     services, which makes the node's host stop them. It refuses, with exit status 6, if one of these
     services has a shared disk or an unprotected container, but no fencing.
     """
-    run_drain(session, name, force=force, strict=strict)
+    run_drain(connection, name, force=force, strict=strict)
 
 
 def run_drain(
-    session: CommandSession,
+    connection: CommandConnection,
     name: str | None = None,
     *,
     force: bool = False,
@@ -82,48 +82,48 @@ def run_drain(
     """Drain a node and print the result. Only a drain `for_reboot` ends with the reboot's turn."""
     before: dict[str, list[Candidate]] = {}
     with suppress(Failure):  # a service may already have moved when the node responds
-        before = survey.units(session, stale=True)
-    warnings = SwitchoverWarnings(session, before)
-    _refuse_unstoppable_sets(session, name, before, warnings)
-    route = drain_targets.choose(session, name, before, warnings)
+        before = survey.units(connection, stale=True)
+    warnings = SwitchoverWarnings(connection, before)
+    _refuse_unstoppable_sets(connection, name, before, warnings)
+    route = drain_targets.choose(connection, name, before, warnings)
     if strict:
-        drain_strict.refuse_outages(session, route)
-    with drain_targets.moves_requested(session, route):
-        who, eviction = _drain_node(session, name, before, force=force)
+        drain_strict.refuse_outages(connection, route)
+    with drain_targets.moves_requested(connection, route):
+        who, eviction = _drain_node(connection, name, before, force=force)
     drain_targets.warn(route, warnings)
     if not for_reboot:
-        turns.keep_drained(session, who)
-    if not session.json:
-        session.printer.lines([clean(_describe_leadership(session, who))])
-    units = _move_units(session, who, before, eviction)
+        turns.keep_drained(connection, who)
+    if not connection.json:
+        connection.printer.lines([clean(_describe_leadership(connection, who))])
+    units = _move_units(connection, who, before, eviction)
     for unit, holder in units:
         warnings.warn_about_lost_units(unit, who, holder.node)
     reasons: list[str] = []
     if strict:
-        session.printer.flush()
-        reasons, units, *_ = drain_strict.wait(session, who, dict(units))
-        drain_strict.warn_about_return(session, who)
-    if session.json:
+        connection.printer.flush()
+        reasons, units, *_ = drain_strict.wait(connection, who, dict(units))
+        drain_strict.warn_about_return(connection, who)
+    if connection.json:
         rows = [
             {"unit": unit, "node": holder.node, "state": holder.state} for unit, holder in units
         ]
         verdict = {"safe_to_stop": not reasons, "reasons": reasons} if strict else {}
-        session.printer.json({"name": who, "drained": True, "units": rows, **verdict})
+        connection.printer.json({"name": who, "drained": True, "units": rows, **verdict})
     else:
         for unit, holder in units:
             message = _describe_unit(unit, holder, who, before.get(unit, []), eviction)
-            session.printer.lines([clean(message)])
+            connection.printer.lines([clean(message)])
     if reasons:
-        session.printer.flush()
+        connection.printer.flush()
         message = f"{who} is drained, but not safe to stop: {'; '.join(reasons)}"
         remedy = f"Run `raftctl doctor` for advice, or `raftctl undrain {who}` to cancel the drain"
         raise Failure(f"{message}. {remedy}", ExitCode.REFUSED)
-    if strict and not session.json:
-        session.printer.lines([clean(f"{who} is safe to stop")])
+    if strict and not connection.json:
+        connection.printer.lines([clean(f"{who} is safe to stop")])
 
 
 def _refuse_unstoppable_sets(
-    session: CommandSession,
+    connection: CommandConnection,
     name: str | None,
     before: dict[str, list[Candidate]],
     warnings: SwitchoverWarnings,
@@ -131,13 +131,13 @@ def _refuse_unstoppable_sets(
     """Refuse the drain if it would stop a service that could then not leave the node."""
     for unit, (holder, *_) in before.items():
         has_outside_mounts = warnings.report(unit, holder.node).outside_mounts
-        if has_outside_mounts and holder.node == (name or session.do(node_calls.status()).node):
+        if has_outside_mounts and holder.node == (name or connection.do(node_calls.status()).node):
             warnings.refuse_if_unstoppable(unit, holder.node)
 
 
-def _describe_leadership(session: CommandSession, who: str) -> str:
+def _describe_leadership(connection: CommandConnection, who: str) -> str:
     try:
-        leader = Contact(session).status.leader
+        leader = Contact(connection).status.leader
     except Failure:
         return f"{who} is drained"
     if leader == who:
@@ -160,26 +160,30 @@ def _describe_unit(
 
 
 def _drain_node(
-    session: CommandSession, name: str | None, before: dict[str, list[Candidate]], *, force: bool
+    connection: CommandConnection,
+    name: str | None,
+    before: dict[str, list[Candidate]],
+    *,
+    force: bool,
 ) -> tuple[str, Eviction]:
     """Drain the node, or leave a request for a node that the leader cannot reach. Return the node's
     name, and the eviction for its services."""
     if name is not None and before:
-        eviction = Eviction(session, name)
+        eviction = Eviction(connection, name)
         contact = eviction.fetch_contact()
         holders = [queue[0] for queue in before.values()]
         renews = any(holder.node == name and holder.status.is_running for holder in holders)
         if contact.is_partitioned(name) or (renews and contact.misses_requests(name)):
-            cluster = Survey(session)
+            cluster = Survey(connection)
             eviction.plan(cluster, cluster.units)  # any refusal must precede the first change
             if name not in cluster.drained:
-                _put_key(session, name, DRAIN_REQUESTED)
+                _put_key(connection, name, DRAIN_REQUESTED)
             return name, eviction
-    who = session.do(node_calls.drain(name, force=force))
-    if survey.units(session, stale=True):
+    who = connection.do(node_calls.drain(name, force=force))
+    if survey.units(connection, stale=True):
         # The node also writes this key, but slightly later.
         try:
-            _put_key(session, who, "")
+            _put_key(connection, who, "")
         except Failure as failure:
             raise Failure(
                 f"{who} is drained, but its services move only when it can write to the cluster"
@@ -187,25 +191,25 @@ def _drain_node(
                 f" with `raftctl undrain` on {who}",
                 failure.code,
             ) from failure
-    return who, Eviction(session, who)
+    return who, Eviction(connection, who)
 
 
-def _put_key(session: CommandSession, who: str, value: str) -> None:
-    session.do(calls.put(f"{DRAINED}{who}", value, None))
+def _put_key(connection: CommandConnection, who: str, value: str) -> None:
+    connection.do(calls.put(f"{DRAINED}{who}", value, None))
 
 
 def _move_units(
-    session: CommandSession, who: str, before: dict[str, list[Candidate]], eviction: Eviction
+    connection: CommandConnection, who: str, before: dict[str, list[Candidate]], eviction: Eviction
 ) -> list[tuple[str, Candidate]]:
     """Wait until other nodes have taken over the services of the node `who`.
 
     Return each of these services with its current holder.
     """
-    if not survey.units(session, stale=True):
+    if not survey.units(connection, stale=True):
         return []  # a cluster without elected services can be drained even without a quorum
     # A service may have left the node since `before`, or have arrived there.
     leaving: list[str] = []
-    for queues in (before, Survey(session).units):
+    for queues in (before, Survey(connection).units):
         for unit, queue in queues.items():
             if queue[0].node == who and unit not in leaving:
                 leaving.append(unit)
@@ -219,7 +223,7 @@ def _move_units(
                 return None
         return holders
 
-    return survey.until(session, final_holders, who, leaving)
+    return survey.until(connection, final_holders, who, leaving)
 
 
 def _is_moving(cluster: Survey, unit: str, holder: Candidate, drained: str) -> bool:
@@ -231,32 +235,32 @@ def _is_moving(cluster: Survey, unit: str, holder: Candidate, drained: str) -> b
 
 @click.command(cls=Command, examples="raftctl undrain")
 @click.argument("name", required=False, shell_complete=complete_members)
-@pass_session
-def undrain(session: CommandSession, name: str | None) -> None:
+@pass_connection
+def undrain(connection: CommandConnection, name: str | None) -> None:
     """Return a drained node to service after maintenance.
 
     The node is eligible again to become the leader and to run elected services. NAME defaults to
     the local node.
     """
-    drained = below(session, DRAINED, stale=True)
+    drained = below(connection, DRAINED, stale=True)
     is_only_requested = drained.get(name or "") == DRAIN_REQUESTED
-    if name is not None and is_only_requested and Contact(session).misses_requests(name):
+    if name is not None and is_only_requested and Contact(connection).misses_requests(name):
         who = name
         message = f"withdrew the request to drain {who}; a drain that was run on {who} itself stays"
     else:
-        who = session.do(node_calls.undrain(name))
+        who = connection.do(node_calls.undrain(name))
         message = _describe_undrain(who, sorted(drained))
-    if _has_drain_key(session, who):
+    if _has_drain_key(connection, who):
         try:
-            session.do(calls.delete(f"{DRAINED}{who}", prefix=False))
+            connection.do(calls.delete(f"{DRAINED}{who}", prefix=False))
         except Failure as failure:
-            if survey.units(session, stale=True):  # otherwise the node may do it later
+            if survey.units(connection, stale=True):  # otherwise the node may do it later
                 message += ", but services avoid it until it can write: run `raftctl doctor`"
                 raise Failure(message, failure.code) from failure
-    if session.json:
-        session.printer.json({"name": who, "drained": False})
+    if connection.json:
+        connection.printer.json({"name": who, "drained": False})
     else:
-        session.printer.lines([clean(message)])
+        connection.printer.lines([clean(message)])
 
 
 def _describe_undrain(who: str, drained_before: list[str]) -> str:
@@ -267,14 +271,14 @@ def _describe_undrain(who: str, drained_before: list[str]) -> str:
     return f"{who} is not drained"
 
 
-def _has_drain_key(session: CommandSession, who: str) -> bool:
+def _has_drain_key(connection: CommandConnection, who: str) -> bool:
     """Return whether the store lists the node as drained. Warn if that cannot be determined."""
-    if who in below(session, DRAINED, stale=True):
+    if who in below(connection, DRAINED, stale=True):
         return True
-    if not survey.units(session, stale=True):
+    if not survey.units(connection, stale=True):
         return False  # Only a cluster with elected services has requests for a drain.
     try:
-        return who in below(session, DRAINED)
+        return who in below(connection, DRAINED)
     except Failure:
         message = (
             f"cannot check whether another host has requested a drain of {who}. If so, run"

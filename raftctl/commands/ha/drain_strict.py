@@ -9,12 +9,12 @@ from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
 from raftctl.commands.ha.drain_targets import Route
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftd.ha.base.failure import refuse
 from raftd.ha.base.text import clean
 from raftd.ha.cluster import findings, node_calls, survey
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.cluster.keys import below
-from raftd.ha.cluster.session import Session
 from raftd.ha.cluster.survey import Survey
 from raftd.ha.reboot import turns, work
 from raftd.ha.reboot.steps import why_unsafe_to_stop
@@ -41,33 +41,33 @@ class Verdict(NamedTuple):
     """The jobs that are among the reasons, unless they are overdue and may never finish."""
 
 
-def refuse_outages(session: CommandSession, route: Route) -> None:
+def refuse_outages(connection: CommandConnection, route: Route) -> None:
     """Refuse the drain if it would take a working service to an unsuitable standby."""
     if not route.obstacles:
         return
-    if session.json:
+    if connection.json:
         result = {"name": route.node, "drained": route.is_drained, "units": []}
-        session.printer.json({**result, "safe_to_stop": False, "reasons": route.obstacles})
-        session.printer.flush()
+        connection.printer.json({**result, "safe_to_stop": False, "reasons": route.obstacles})
+        connection.printer.flush()
     refuse(
         f"refused to drain {route.node}, so nothing has moved: {'; '.join(route.obstacles)}. Run"
         " `raftctl doctor` for advice. To accept the risk, drain without --strict"
     )
 
 
-def wait(session: Session, node: str, had: Collection[str]) -> Verdict:
+def wait(connection: NodeConnection, node: str, had: Collection[str]) -> Verdict:
     """Wait until the node can be stopped, or until the timeout has passed without progress.
 
     Without --timeout, a running job counts as progress until it is overdue. `had` lists the
     services that the node held when the drain began. Raises Failure."""
-    end = time.monotonic() + session.seconds
+    end = time.monotonic() + connection.seconds
     limit = end + DOWN_MS / 1000  # hosts can take turns at a failing start indefinitely
     announced: set[str] = set()
-    while (verdict := _examine(session, node, had)).reasons:
+    while (verdict := _examine(connection, node, had)).reasons:
         now = time.monotonic()
         if verdict.is_moving:
-            end = min(now + session.seconds, limit)
-        waits_for_jobs = session.timeout is None and len(verdict.jobs) == len(verdict.reasons)
+            end = min(now + connection.seconds, limit)
+        waits_for_jobs = connection.timeout is None and len(verdict.jobs) == len(verdict.reasons)
         if now >= end and not waits_for_jobs:
             break
         for job in sorted(set(verdict.jobs) - announced):
@@ -77,19 +77,19 @@ def wait(session: Session, node: str, had: Collection[str]) -> Verdict:
     return verdict
 
 
-def warn_about_return(session: Session, node: str) -> None:
+def warn_about_return(connection: NodeConnection, node: str) -> None:
     """Print what could keep the node from coming back. The maintenance may be meant to fix it."""
-    status = session.do(node_calls.status())
+    status = connection.do(node_calls.status())
     for finding in findings.with_effect(status, Effect.REFUSES_REBOOT):
         if node in {finding.subject, finding.host}:
             message = f"{node} may not come back after a stop: {findings.message(finding)}"
             print(clean(f"raftctl: warning: {message}"), file=sys.stderr)
 
 
-def _examine(session: Session, node: str, had: Collection[str]) -> Verdict:
-    status = session.do(node_calls.status())
-    found, moves = Survey(session), below(session, SERVICES)
-    reports = {AGENTS + key: agents.decode(each) for key, each in below(session, AGENTS).items()}
+def _examine(connection: NodeConnection, node: str, had: Collection[str]) -> Verdict:
+    status = connection.do(node_calls.status())
+    found, moves = Survey(connection), below(connection, SERVICES)
+    reports = {AGENTS + key: agents.decode(each) for key, each in below(connection, AGENTS).items()}
     # A unit keeps its record if it was elected separately before it joined another set.
     parts = {unit for each in reports.values() for unit in each.units}
     reasons, holders, is_moving = [], [], False
@@ -107,23 +107,23 @@ def _examine(session: Session, node: str, had: Collection[str]) -> Verdict:
             holders.append((unit, queue[0]))
     if why := why_unsafe_to_stop(status, node):
         reasons.append(why)
-    reasons += _stale_disks(session, status, node)
+    reasons += _stale_disks(connection, status, node)
     now_ms = turns.agreed_ms(status, int(time.time() * 1000))
     jobs = []
-    for job, run in work.running_jobs(session, node, now_ms):
+    for job, run in work.running_jobs(connection, node, now_ms):
         reasons.append(f"the job {job} is running on {node}")
         if not is_overdue(run, now_ms):
             jobs.append(job)
     return Verdict(reasons, holders, is_moving, jobs)
 
 
-def _stale_disks(session: Session, status: ClusterStatus, node: str) -> Iterator[str]:
+def _stale_disks(connection: NodeConnection, status: ClusterStatus, node: str) -> Iterator[str]:
     """Yield the findings about disks whose only current copy may be on the node. A service whose
     own disk has failed uses that copy over the network."""
     for finding in findings.with_effect(status, Effect.FAILS_STRICT_DRAIN):
         is_needed = finding.blocks_reboot
         if node != status.node:  # that field is only about the responding node
-            disk = disks.decode_all(below(session, DISKS), {}).get(finding.subject)
+            disk = disks.decode_all(below(connection, DISKS), {}).get(finding.subject)
             is_needed = disk is not None and node in disk.record.hosts
         if is_needed:
             yield findings.message(finding)

@@ -15,8 +15,8 @@ from raftctl.diagnosis.switchover_warnings import SwitchoverWarnings
 from raftd.client.values import Put
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import conditional, node_calls, survey
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.cluster.keys import below
-from raftd.ha.cluster.session import Session
 from raftd.workloads import preferences, services
 from raftd.workloads.condition import Service
 from raftd.workloads.keys import DRAINED, MOVES, PREFERENCES
@@ -39,7 +39,7 @@ class Route(NamedTuple):
 
 
 def choose(
-    session: Session,
+    connection: NodeConnection,
     name: str | None,
     queues: Mapping[str, list[Candidate]],
     reports: SwitchoverWarnings,
@@ -48,11 +48,11 @@ def choose(
     faults_by_unit = {unit: _faults(unit, queue, reports) for unit, queue in queues.items()}
     if not any(faults_by_unit.values()):
         return Route()
-    status = session.do(node_calls.status())
+    status = connection.do(node_calls.status())
     node = name or status.node
     ready = {member.name for member in status.members if not member.why_not_ready}
-    drained = set(below(session, DRAINED, stale=True))
-    orders = below(session, PREFERENCES, stale=True)
+    drained = set(below(connection, DRAINED, stale=True))
+    orders = below(connection, PREFERENCES, stale=True)
     targets = {}
     doubtful = []
     obstacles = []
@@ -97,7 +97,7 @@ def warn(route: Route, warnings: SwitchoverWarnings) -> None:
 
 
 @contextmanager
-def moves_requested(session: Session, route: Route) -> Iterator[None]:
+def moves_requested(connection: NodeConnection, route: Route) -> Iterator[None]:
     """Request the route's moves, unless an administrator has requested others.
 
     The block drains the node. The requests must come first, because an agent may see the drain
@@ -106,13 +106,13 @@ def moves_requested(session: Session, route: Route) -> Iterator[None]:
     try:
         for unit, target in route.targets.items():
             request = Put(f"{MOVES}{unit}", target)
-            if conditional.write_if_value(session, None, request):
+            if conditional.write_if_value(connection, None, request):
                 requested[unit] = target
     except Failure:
-        session.close()  # A node can be drained without a quorum, so the drain continues.
+        connection.close()  # A node can be drained without a quorum, so the drain continues.
     try:
         yield
     except Failure:
         for unit, target in requested.items():
-            survey.withdraw_move(session, unit, target)
+            survey.withdraw_move(connection, unit, target)
         raise

@@ -8,8 +8,8 @@ from contextlib import closing, suppress
 
 import click
 
-from raftctl.output.command_session import CommandSession
-from raftctl.parsing.options import Command, pass_session
+from raftctl.output.command_connection import CommandConnection
+from raftctl.parsing.options import Command, pass_connection
 from raftd.ha.agent import valid_settings
 from raftd.ha.agent.main import run_agent
 from raftd.ha.agent.queue import Queue
@@ -41,8 +41,10 @@ _NODE_S = 1.0
     "--prepare", is_flag=True, help="Only validate the set and save it for the next boot."
 )
 @click.option("--validate", is_flag=True, help="Only validate the settings file, before a reload.")
-@pass_session
-def elect(session: CommandSession, unit: str, stops: bool, prepare: bool, validate: bool) -> None:
+@pass_connection
+def elect(
+    connection: CommandConnection, unit: str, stops: bool, prepare: bool, validate: bool
+) -> None:
     """Run the failover agent for a service (used by systemd).
 
     The agent runs the service or target UNIT on one host at a time, and starts it on a standby if
@@ -57,19 +59,19 @@ def elect(session: CommandSession, unit: str, stops: bool, prepare: bool, valida
     if os.geteuid() != 0:
         raise Failure("only root can start and stop units", ExitCode.NOT_PERMITTED)
     if validate:
-        with closing(Queue(name, session.node, session.socket)) as queue:
+        with closing(Queue(name, connection.node, connection.socket)) as queue:
             valid_settings.validate(queue, Files(name), _NODE_S)
         return
     if prepare or "RUNTIME_DIRECTORY" not in os.environ:
         graph, members = _check_set(name, saves=prepare)
         if prepare:
-            session.printer.lines(map(clean, _lost_failover(session, name, graph, members)))
+            connection.printer.lines(map(clean, _lost_failover(connection, name, graph, members)))
             return
         message = (
             f"only systemd can start the agent: run `systemctl enable --now {service_for(name)}`"
         )
         raise Failure(message, ExitCode.USAGE)
-    run_agent(name, session.node, session.socket, only_stops=stops)
+    run_agent(name, connection.node, connection.socket, only_stops=stops)
 
 
 def _check_set(name: str, *, saves: bool) -> tuple[Graph, list[SetUnit]]:
@@ -95,7 +97,7 @@ def _check_set(name: str, *, saves: bool) -> tuple[Graph, list[SetUnit]]:
 
 
 def _lost_failover(
-    session: CommandSession, name: str, graph: Graph, members: list[SetUnit]
+    connection: CommandConnection, name: str, graph: Graph, members: list[SetUnit]
 ) -> Iterator[str]:
     """Explain why the set does not fail over automatically, for the output of an installation."""
     safety = Safety(name, members, settings.load(name), graph)
@@ -104,10 +106,10 @@ def _lost_failover(
     data = [*safety.inspect(), *safety.setup.local_data]
     hazards = set(safety.setup.hazards)
     with suppress(Failure):  # The node may be stopped.
-        record = records.read(session, name, stale=True)
-        for holder in survey.units(session, stale=True).get(name, [])[:1]:
+        record = records.read(connection, name, stale=True)
+        for holder in survey.units(connection, stale=True).get(name, [])[:1]:
             node = holder.node
-            report = survey.reports(session, {name: [holder]})[name, node]
+            report = survey.reports(connection, {name: [holder]})[name, node]
             data += report.local_data
             if report.fence != FENCE_ON:
                 is_unprotected = report.texts(Code.UNPROTECTED)

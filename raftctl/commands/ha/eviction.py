@@ -16,8 +16,8 @@ from raftctl.diagnosis.contact import Contact
 from raftd.client.values import Compare, Put
 from raftd.ha.base.failure import refuse
 from raftd.ha.cluster import conditional, lease_calls, records, survey
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.cluster.keys import below
-from raftd.ha.cluster.session import Session
 from raftd.ha.cluster.survey import Survey
 from raftd.workloads import agents, services, vetoes
 from raftd.workloads.keys import HOLDS, SERVICES, place_of
@@ -48,8 +48,8 @@ def risk_of_closing(holder: agents.Report, reports: Collection[agents.Report], n
 class Eviction:
     """Moves sets off `node`, to `target` or else to any standby. All methods raise Failure."""
 
-    def __init__(self, session: Session, node: str, target: str | None = None) -> None:
-        self._session = session
+    def __init__(self, connection: NodeConnection, node: str, target: str | None = None) -> None:
+        self._connection = connection
         self._node = node
         self._target = target
         self._contact: Contact | None = None
@@ -60,7 +60,7 @@ class Eviction:
 
     def fetch_contact(self) -> Contact:
         """Find out now whether the holder can be reached."""
-        self._contact = Contact(self._session)
+        self._contact = Contact(self._connection)
         self._contact_at = time.monotonic() + CONTACT_S
         return self._contact
 
@@ -74,7 +74,7 @@ class Eviction:
         remaining = [unit for unit in units if self._has_open_lease(cluster, unit)]
         if not remaining:
             return []
-        holds = below(self._session, HOLDS)
+        holds = below(self._connection, HOLDS)
         leaving = []
         for unit in remaining:
             if unit in holds or cluster.is_held(unit):
@@ -116,8 +116,8 @@ class Eviction:
     def _refuse_hazards(self, cluster: Survey, unit: str) -> None:
         """Refuse if the standbys would wait for a release that the holder may never confirm."""
         node = self._node
-        reports = survey.reports(self._session, {unit: cluster.units[unit]})
-        needs = records.read(self._session, unit).needs
+        reports = survey.reports(self._connection, {unit: cluster.units[unit]})
+        needs = records.read(self._connection, unit).needs
         risk = risk_of_closing(reports[unit, node], reports.values(), needs)
         if not risk:
             return
@@ -132,15 +132,15 @@ class Eviction:
     def _close(self, unit: str, lease: int) -> None:
         """Close the lease, and record the reason for the move, which the holder cannot do."""
         reason = services.WAS_MOVED if self._target else services.WAS_DRAINED
-        self._session.do(lease_calls.close(lease, reason))
+        self._connection.do(lease_calls.close(lease, reason))
         self._closed.add(lease)
         self._record_stop(unit, lease, reason)
 
     def _record_stop(self, unit: str, lease: int, reason: str) -> None:
-        value = below(self._session, SERVICES).get(unit, "")
+        value = below(self._connection, SERVICES).get(unit, "")
         if services.decode(services.Move(), value).node != self._node:
             return  # The holder never started the set, so the record of the last stop still holds.
         move = services.Move("", self._node, reason, int(time.time() * 1000), self._target or "")
         record = Put(f"{SERVICES}{unit}", services.encode(move))
         still_holds = Compare(place_of(unit, lease), ">", created=0)
-        conditional.write(self._session, {}, record, only_if=[still_holds])
+        conditional.write(self._connection, {}, record, only_if=[still_holds])

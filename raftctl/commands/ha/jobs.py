@@ -11,10 +11,10 @@ import click
 from raftctl.commands.ha import jobs_rerun
 from raftctl.commands.ha.once import check_name
 from raftctl.output import table
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.output.table import Cell, Column, Row
 from raftctl.parsing.completion import complete_jobs
-from raftctl.parsing.options import Command, pass_session
+from raftctl.parsing.options import Command, pass_connection
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -55,9 +55,9 @@ _DEFAULT_COUNT = 20
     is_flag=True,
     help="With --rerun, give up on a run that still counts as running. The two runs may overlap.",
 )
-@pass_session
+@pass_connection
 def jobs(
-    session: CommandSession, name: str | None, count: int | None, rerun: bool, force: bool
+    connection: CommandConnection, name: str | None, count: int | None, rerun: bool, force: bool
 ) -> None:
     """Show the status and run history of cluster-wide jobs.
 
@@ -77,26 +77,26 @@ def jobs(
     To remove the record of a retired job, run `raftctl kv delete raftd/jobs/NAME`.
     """
     if rerun:
-        _rerun(session, name, count, force=force)
+        _rerun(connection, name, count, force=force)
         return
     if force:
         raise click.UsageError("Use --force only with --rerun.")
     runs: list[tuple[str, Run]] = []
     if name is None:
-        for each in history.names(session):
-            last = history.last_run(session, each)
+        for each in history.names(connection):
+            last = history.last_run(connection, each)
             runs += [] if last is None else [(each, last)]
     else:
-        name = _job_name(session, name)
-        runs = [(name, run) for run in history.last_runs(session, name, count or _DEFAULT_COUNT)]
+        name = _job_name(connection, name)
+        runs = [(name, run) for run in history.last_runs(connection, name, count or _DEFAULT_COUNT)]
         if not runs:
             message = f'no run of "{name}" is recorded: run `raftctl jobs` to list all jobs'
             raise Failure(message, ExitCode.NOT_FOUND)
-    losses = Losses(session)
+    losses = Losses(connection)
     runs = [*_with_losses(runs, losses)]
     now_ms = _now_ms(losses)
-    printer = session.printer
-    if session.json:
+    printer = connection.printer
+    if connection.json:
         for job, run in runs:
             schedule = {"overdue": is_overdue(run, now_ms), "due_ms": run.due_ms}
             printer.json(_as_json(job, run) | ({} if name else schedule))
@@ -107,29 +107,31 @@ def jobs(
         printer.lines(["no job has run"])
 
 
-def _rerun(session: CommandSession, name: str | None, count: int | None, *, force: bool) -> None:
+def _rerun(
+    connection: CommandConnection, name: str | None, count: int | None, *, force: bool
+) -> None:
     if name is None:
         raise click.UsageError("Specify the job, as in `raftctl jobs NAME --rerun`.")
     if count is not None:
         raise click.UsageError("Use either --rerun or --lines.")
     check_name(name)
-    name = _job_name(session, name)
-    last = history.last_run(session, name)
-    losses = Losses(session)
+    name = _job_name(connection, name)
+    last = history.last_run(connection, name)
+    losses = Losses(connection)
     if last is not None:
         last = last._replace(lost=losses.why(last))
-    jobs_rerun.rerun(session, name, last, _now_ms(losses), force=force)
+    jobs_rerun.rerun(connection, name, last, _now_ms(losses), force=force)
 
 
-def _job_name(session: CommandSession, name: str) -> str:
+def _job_name(connection: CommandConnection, name: str) -> str:
     """Return the job that `name` refers to, which is the name of a job or of its service."""
-    if drop_in.units_of(name) or history.last_runs(session, name, 1):
+    if drop_in.units_of(name) or history.last_runs(connection, name, 1):
         return name
     stem = name.removesuffix(".service")
     installed = drop_in.job_of(f"{stem}.service")
     if installed is not None:
         return installed
-    if stem != name and history.last_runs(session, stem, 1):
+    if stem != name and history.last_runs(connection, stem, 1):
         return stem
     return name
 

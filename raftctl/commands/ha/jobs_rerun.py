@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing import ttl
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
@@ -16,7 +16,7 @@ from raftd.workloads.jobs import Run, is_running
 
 
 def rerun(
-    session: CommandSession, name: str, last: Run | None, now_ms: int, *, force: bool
+    connection: CommandConnection, name: str, last: Run | None, now_ms: int, *, force: bool
 ) -> None:
     """Grant the permit, and print how to start the job. `last` must have `lost` filled in."""
     is_abandoned = False
@@ -26,13 +26,15 @@ def rerun(
             if not force:
                 message = f"refused to repeat {name}: {claims.describe_running(name, last)}"
                 raise Failure(message, ExitCode.REFUSED)
-            claims.Job(session, name, last.every_ms).abandon(last)
+            claims.Job(connection, name, last.every_ms).abandon(last)
             is_abandoned = True
-    until_ms = Permits(session, name).grant(last)
+    until_ms = Permits(connection, name).grant(last)
     units = drop_in.units_of(name)
     step = _next_step(name, last, units)
-    if session.json:
-        session.printer.json({"job": name, "until_ms": until_ms, "units": units, "next_step": step})
+    if connection.json:
+        connection.printer.json(
+            {"job": name, "until_ms": until_ms, "units": units, "next_step": step}
+        )
         return
     lines = [f"This host may start one extra run of {name} until {formats.moment(until_ms)}."]
     if last is None and not units:
@@ -44,7 +46,7 @@ def rerun(
     elif last is not None and last.lost:
         lines.append(f"The last run was lost, so first check that it has stopped on {last.node}.")
     lines.append(f"To start it on this host, {step}.")
-    session.printer.lines(map(clean, lines))
+    connection.printer.lines(map(clean, lines))
 
 
 def _next_step(name: str, last: Run | None, units: list[str]) -> str:

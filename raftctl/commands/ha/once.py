@@ -13,10 +13,10 @@ import click
 from raftctl import child
 from raftctl.commands.ha import once_install
 from raftctl.commands.ha.once_install import Settings
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing import ttl
 from raftctl.parsing.completion import complete_files, complete_jobs, complete_services
-from raftctl.parsing.options import WrapperCommand, pass_session
+from raftctl.parsing.options import WrapperCommand, pass_connection
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -106,9 +106,9 @@ class _Once(WrapperCommand):
 @click.option(
     "--ended", is_flag=True, help="Record the result of a service (used in ExecStopPost=)."
 )
-@pass_session
+@pass_connection
 def once(
-    session: CommandSession,
+    connection: CommandConnection,
     name: str | None,
     command: tuple[str, ...],
     every: int | None,
@@ -131,7 +131,7 @@ def once(
     """
     if uninstall is not None:
         unit = full_name(uninstall)
-        once_install.uninstall(session, unit, may_be_missing=if_installed, dry_run=dry_run)
+        once_install.uninstall(connection, unit, may_be_missing=if_installed, dry_run=dry_run)
         return ExitCode.OK
     with _errors_as_255():
         if if_installed:
@@ -142,11 +142,11 @@ def once(
         name = name if name is not None else (install or "").removesuffix(".service")
         settings = _settings(name, every, retries, overdue)
     if install is not None:
-        once_install.install(session, install, settings, dry_run=dry_run)
+        once_install.install(connection, install, settings, dry_run=dry_run)
         return ExitCode.OK
     with _errors_as_255():
         overdue_ms = None if overdue is None else overdue * 1000
-        job = Job(session, name, settings.every_s * 1000, overdue_ms)
+        job = Job(connection, name, settings.every_s * 1000, overdue_ms)
         if ended:
             _end(job, name, f"{os.environ['INVOCATION_ID']}.", _result())
             return ExitCode.OK
@@ -155,8 +155,8 @@ def once(
     if skip is None and command:
         return _run(job, name, run, command)
     if skip is None:
-        if session.printer.terminal:  # not in scripts and crontabs
-            session.printer.lines([f"{name} is due and is now recorded as run: run it now"])
+        if connection.printer.terminal:  # not in scripts and crontabs
+            connection.printer.lines([f"{name} is due and is now recorded as run: run it now"])
         return ExitCode.OK
     return _skip(name, skip, has_command=bool(command))
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from raftctl.commands.ha import once_needs
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing import ttl
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -30,11 +30,11 @@ class Settings(NamedTuple):
     overdue_s: int | None
 
 
-def install(session: CommandSession, unit: str, job: Settings, *, dry_run: bool) -> None:
+def install(connection: CommandConnection, unit: str, job: Settings, *, dry_run: bool) -> None:
     """Make `unit` start only if the job is due, and print the result."""
-    discovery.find(session.node, session.socket)  # if this fails, the service would fail, too
-    socket = session.socket and Path(session.socket).absolute()
-    chosen = {"node": session.node, "socket": socket, "timeout": session.timeout}
+    discovery.find(connection.node, connection.socket)  # if this fails, the service would fail, too
+    socket = connection.socket and Path(connection.socket).absolute()
+    chosen = {"node": connection.node, "socket": socket, "timeout": connection.timeout}
     words = [f"--{option}={value}" for option, value in chosen.items() if value is not None]
     period = ttl.text(job.every_s)
     command = ["/usr/bin/raftctl", *words, "once", job.name, "--every", period]
@@ -47,38 +47,40 @@ def install(session: CommandSession, unit: str, job: Settings, *, dry_run: bool)
         warn(f"warning: {need}")
     if changed and not dry_run:
         drop_in.install(unit, command, dry_run=False)
-    if session.json:
+    if connection.json:
         result = {"file": str(path), "job": job.name, "changed": changed, "dry_run": dry_run}
-        session.printer.json(result)
+        connection.printer.json(result)
     elif changed and dry_run:
-        session.printer.lines([f"{path}  would be written"])
+        connection.printer.lines([f"{path}  would be written"])
     else:
         state = "written" if changed else "unchanged"
         rule = f"The timers of all hosts together run {unit} once every {period}"
         rule += ", and repeat a failed run." if job.retries else "."
         permit = shlex.join(["raftctl", *words, "jobs", job.name, "--rerun"])
         test = f"{permit} && systemctl start {shlex.quote(unit)}"
-        session.printer.lines([f"{path}  {state}", rule, "Do the same on the other hosts."])
-        session.printer.lines(
+        connection.printer.lines([f"{path}  {state}", rule, "Do the same on the other hosts."])
+        connection.printer.lines(
             ["To test the job without skipping its next regular run, run on one host:", f"  {test}"]
         )
 
 
-def uninstall(session: CommandSession, unit: str, *, may_be_missing: bool, dry_run: bool) -> None:
+def uninstall(
+    connection: CommandConnection, unit: str, *, may_be_missing: bool, dry_run: bool
+) -> None:
     """Remove the drop-in of `unit`, let its job's record expire, and print the result."""
     path, changed, name = drop_in.uninstall(unit, dry_run=dry_run)
     missing = f"{path} does not exist: this host starts {unit} without consulting the cluster"
     if not changed and not may_be_missing:
         raise Failure(missing, ExitCode.NOT_FOUND)
     if name and not dry_run:
-        _retire(session, name)
-    if session.json:
-        session.printer.json({"file": str(path), "changed": changed, "dry_run": dry_run})
+        _retire(connection, name)
+    if connection.json:
+        connection.printer.json({"file": str(path), "changed": changed, "dry_run": dry_run})
     elif not changed:
-        session.printer.lines([missing])
+        connection.printer.lines([missing])
     else:
         state = "would be removed" if dry_run else "removed"
-        session.printer.lines([f"{path}  {state}"])
+        connection.printer.lines([f"{path}  {state}"])
     if changed:
         _warn_about_timers(unit)
 
@@ -97,10 +99,10 @@ def _warn_about_timers(unit: str) -> None:
         )
 
 
-def _retire(session: CommandSession, name: str) -> None:
+def _retire(connection: CommandConnection, name: str) -> None:
     try:
-        if last := last_run(session, name):
-            Job(session, name, last.every_ms).retire(last)
+        if last := last_run(connection, name):
+            Job(connection, name, last.every_ms).retire(last)
     except Failure as failure:
         remedy = f"If no host runs the job any more, run `raftctl kv delete {JOBS}{name}`"
         warn(f"kept the record of {name}: {failure}. {remedy}")

@@ -10,7 +10,7 @@ from functools import partial
 import click
 
 from raftctl.commands.ha.drain import run_drain, undrain
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing import ttl, window
 from raftctl.parsing.options import Command
 from raftctl.parsing.window import Window
@@ -99,9 +99,9 @@ def reboot(
     succeed. If that takes more than 30 minutes, `raftctl reboot` fails on the other hosts, and
     `raftctl status` reports the problem. --continue ends the wait, and does not reboot.
     """
-    session = ctx.ensure_object(CommandSession)
+    connection = ctx.ensure_object(CommandConnection)
     if shows:
-        _show(session)
+        _show(connection)
         return
     if hours is not None and not when_needed:
         raise click.UsageError("--window requires --when-needed.")
@@ -109,12 +109,12 @@ def reboot(
         raise click.UsageError("--continue does not reboot, so it takes no options for a reboot.")
     host = RebootHost()
     _check(host, needs_timer=not (when_needed or continues))
-    say = partial(print_event, session)
-    drain = partial(run_drain, session, for_reboot=True)
+    say = partial(print_event, connection)
+    drain = partial(run_drain, connection, for_reboot=True)
     on_local_data = OnLocalData.REPORT if when_needed else OnLocalData.REFUSE
     if accept_outage:
         on_local_data = OnLocalData.ACCEPT
-    steps = Steps(session, host, drain, partial(ctx.invoke, undrain), say, on_local_data)
+    steps = Steps(connection, host, drain, partial(ctx.invoke, undrain), say, on_local_data)
     why_not = partial(_why_not, host, hours) if when_needed else lambda: None
     if wait is None and when_needed:
         wait = 0
@@ -143,13 +143,13 @@ def _why_not(host: RebootHost, hours: Window | None) -> str | None:
     return None
 
 
-def print_event(session: CommandSession, event: str, message: str) -> None:
-    if session.json:
-        session.printer.json({"event": event, "message": message})
-    elif event != "nothing" or session.printer.terminal:  # the timer would fill the journal
-        session.printer.lines([clean(message)])
+def print_event(connection: CommandConnection, event: str, message: str) -> None:
+    if connection.json:
+        connection.printer.json({"event": event, "message": message})
+    elif event != "nothing" or connection.printer.terminal:  # the timer would fill the journal
+        connection.printer.lines([clean(message)])
     with suppress(ReaderGone, Failure):  # An output error must not cancel the reboot.
-        session.printer.flush()
+        connection.printer.flush()
 
 
 def wait_for_turn(
@@ -176,14 +176,14 @@ def wait_for_turn(
         host.sleep(pause_s)
 
 
-def _show(session: CommandSession) -> None:
-    turn = turns.read(session, stale=True)
-    status = session.do(node_calls.status())
-    if session.json:
+def _show(connection: CommandConnection) -> None:
+    turn = turns.read(connection, stale=True)
+    status = connection.do(node_calls.status())
+    if connection.json:
         found = None if turn is None else {"node": turn.node, "since_ms": turn.since_ms}
         failed = [] if turn is None else list(turn.failed)
-        session.printer.json({"turn": found} | ({"failed_services": failed} if failed else {}))
+        connection.printer.json({"turn": found} | ({"failed_services": failed} if failed else {}))
     elif turn is None:
-        session.printer.lines(["no reboot is in progress"])
+        connection.printer.lines(["no reboot is in progress"])
     else:
-        session.printer.lines([clean(turns.describe(turn, status))])
+        connection.printer.lines([clean(turns.describe(turn, status))])

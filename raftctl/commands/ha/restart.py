@@ -9,9 +9,9 @@ from pathlib import Path
 import click
 
 from raftctl.commands.ha.reboot import print_event, wait_for_turn
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing import ttl
-from raftctl.parsing.options import Command, pass_session
+from raftctl.parsing.options import Command, pass_connection
 from raftd.client import discovery as sockets
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -28,8 +28,8 @@ from raftd.ha.reboot.this_host import RebootHost
     shell_complete=ttl.complete,
     help="Wait at most this long for other hosts, such as 2min.",
 )
-@pass_session
-def restart(session: CommandSession, wait: int | None) -> None:
+@pass_connection
+def restart(connection: CommandConnection, wait: int | None) -> None:
     """Restart the local node safely, as part of a rolling restart.
 
     The command waits until no other node is restarting or rebooting, so you can run it on all hosts
@@ -44,18 +44,18 @@ def restart(session: CommandSession, wait: int | None) -> None:
     if os.geteuid() != 0:
         message = "not permitted: only root can restart a node; use sudo"
         raise Failure(message, ExitCode.NOT_PERMITTED)
-    unit, host, say = _unit(session), RebootHost(), partial(print_event, session)
+    unit, host, say = _unit(connection), RebootHost(), partial(print_event, connection)
 
     def step() -> None:
-        say("restarted", f"{restart_node(session, host, unit)} has restarted and is healthy")
+        say("restarted", f"{restart_node(connection, host, unit)} has restarted and is healthy")
 
     if (reason := wait_for_turn(host, step, say, wait, pause_s=1.0)) is not None:
         raise Failure(f"refused: {reason}", ExitCode.REFUSED)
 
 
-def _unit(session: CommandSession) -> str:
+def _unit(connection: CommandConnection) -> str:
     """Return the systemd unit of the node. Raises Failure."""
-    socket = Path(discovery.find(session.node, session.socket)).resolve()
+    socket = Path(discovery.find(connection.node, connection.socket)).resolve()
     if socket.parent.parent != Path(sockets.SYSTEM_DIRECTORY).resolve():
         message = f"the node at {socket} is not a raftd@ service: restart its process yourself"
         raise Failure(message, ExitCode.USAGE)

@@ -15,7 +15,7 @@ from raftctl.commands.ha.units_reset import reset_failed
 from raftctl.diagnosis import failback
 from raftctl.diagnosis.contact import Contact
 from raftctl.output import table
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.output.table import Cell, Column
 from raftctl.parsing.options import Group
 from raftd.ha.base import formats as words
@@ -58,14 +58,14 @@ def units(ctx: click.Context) -> None:
     """
     if ctx.invoked_subcommand is not None:
         return
-    session = ctx.ensure_object(CommandSession)
-    found = Survey(session)
-    contact = Contact(session)
+    connection = ctx.ensure_object(CommandConnection)
+    found = Survey(connection)
+    contact = Contact(connection)
     failed = _causes(contact.status, "agent-failed")  # such an agent is in no queue
     down = _causes(contact.status, "service-down")
     names = sorted({*found.units, *failed})
-    printer = session.printer
-    if session.json:
+    printer = connection.printer
+    if connection.json:
         for name in names:
             printer.json(_as_json(name, found, contact) | {"failed_agents": failed.get(name)})
     elif names:

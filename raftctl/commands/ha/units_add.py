@@ -10,14 +10,14 @@ import click
 
 from raftctl.commands.ha.units_change import change
 from raftctl.commands.ha.units_record import accept_option
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing.completion import (
     complete_disks,
     complete_interfaces,
     complete_services,
     complete_units,
 )
-from raftctl.parsing.options import Command, pass_session
+from raftctl.parsing.options import Command, pass_connection
 from raftd.ha.cluster import node_calls
 from raftd.ha.local import settings
 from raftd.ha.provision import existing, own_files, request
@@ -101,8 +101,8 @@ def _shared_options(command: Callable[..., Any]) -> Callable[..., Any]:
     "--replace", is_flag=True, help="Drop the existing addresses and settings that you omit."
 )
 @_shared_options
-@pass_session
-def add(session: CommandSession, /, **given: Any) -> None:
+@pass_connection
+def add(connection: CommandConnection, /, **given: Any) -> None:
     """Set up failover for a service or a floating address.
 
     Run the same command as root on each host that may run the service. Start with the host that has
@@ -131,9 +131,9 @@ def add(session: CommandSession, /, **given: Any) -> None:
     """
     asked = request.for_units(given["words"], given["address"], given["interface"], given["name"])
     asked = request.with_settings(asked, given)._replace(may_drop=given["replace"])
-    status = session.do(node_calls.status())
+    status = connection.do(node_calls.status())
     with own_files.locked():
-        change(session, status, asked, given, may_pause=os.isatty(2))
+        change(connection, status, asked, given, may_pause=os.isatty(2))
 
 
 @click.command("set", cls=Command, examples=_SET_EXAMPLES)
@@ -148,8 +148,8 @@ def add(session: CommandSession, /, **given: Any) -> None:
 @click.option("--no-preflight", is_flag=True, help="Remove the preflight command.")
 @click.option("--no-notify", is_flag=True, help="Remove the notify command.")
 @_shared_options
-@pass_session
-def set_(session: CommandSession, /, unit: str, **given: Any) -> None:
+@pass_connection
+def set_(connection: CommandConnection, /, unit: str, **given: Any) -> None:
     """Change the addresses or settings of an elected service.
 
     Run the same command as root on each host of UNIT. It changes only what you specify, and the
@@ -163,7 +163,7 @@ def set_(session: CommandSession, /, unit: str, **given: Any) -> None:
     added = request.address_units(given["address"], given["interface"])
     if not is_named and all(given[key] is None for key in settings.OPTIONS):
         raise click.UsageError("Specify what to change, as in --ttl 5s.")
-    status = session.do(node_calls.status())
+    status = connection.do(node_calls.status())
     with own_files.locked():
         asked = existing.changed(unit, added, given["remove_address"])
-        change(session, status, request.with_settings(asked, given), given)
+        change(connection, status, request.with_settings(asked, given), given)

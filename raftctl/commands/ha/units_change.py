@@ -9,7 +9,7 @@ from shlex import quote
 from typing import Any, NamedTuple
 
 from raftctl.commands.ha import units_report
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftd.ha.base import text
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import survey
@@ -47,7 +47,7 @@ class _Checked(NamedTuple):
 
 
 def change(
-    session: CommandSession,
+    connection: CommandConnection,
     status: ClusterStatus,
     asked: Request,
     given: Mapping[str, Any],
@@ -56,11 +56,11 @@ def change(
 ) -> None:
     """Validate and apply a request, and print the result."""
     dry_run = given["dry_run"]
-    checked = _validate(session, status, asked, given)
+    checked = _validate(connection, status, asked, given)
     plan = checked.plan
     stopped = effects.stopped(plan, checked.graph, is_standby=checked.is_standby)
     if may_pause and not dry_run and _pause(plan, stopped, checked.data):
-        change(session, status, asked, given)  # the cluster may have changed meanwhile
+        change(connection, status, asked, given)  # the cluster may have changed meanwhile
         return
     outcome = {
         "dry_run": dry_run,
@@ -71,27 +71,27 @@ def change(
     }
     has_failed = False
     if not dry_run:
-        checked, has_failed = _apply(session, status, checked)
-    _report(session, status, checked, outcome, has_failed=has_failed)
+        checked, has_failed = _apply(connection, status, checked)
+    _report(connection, status, checked, outcome, has_failed=has_failed)
 
 
 def _validate(
-    session: CommandSession, status: ClusterStatus, asked: Request, given: Mapping[str, Any]
+    connection: CommandConnection, status: ClusterStatus, asked: Request, given: Mapping[str, Any]
 ) -> _Checked:
     """Plan the request without changing anything. Raises Failure if it is refused."""
     node = status.node
     graph = adding.current_graph(asked.unit, may_reload=not given["dry_run"])
-    plan = _plan(session, asked, graph, given["disk"])
+    plan = _plan(connection, asked, graph, given["disk"])
     preflight_failure = trials.try_preflight(plan)  # first, because it can take long
-    queue = survey.units(session).get(asked.unit, [])
+    queue = survey.units(connection).get(asked.unit, [])
     if plan.changes:
-        conflicts.check(session, status, plan, probes=not given["force"])
+        conflicts.check(connection, status, plan, probes=not given["force"])
     is_standby = bool(queue) and queue[0].node != node
     failure = trials.try_check(plan)
     if not given["force"]:
         effects.prevent_outage(plan, None if is_standby else failure)
-    holder = adding.report(session, plan.unit, queue[0]) if is_standby else Report()
-    recording = Recording(session, plan, graph, given["accept"])
+    holder = adding.report(connection, plan.unit, queue[0]) if is_standby else Report()
+    recording = Recording(connection, plan, graph, given["accept"])
     # A standby is about to stop its service. With a mount, the next start may use other data.
     has_mount = any(member.role == "mount" for member in plan.members)
     data = [] if has_mount else recording.safety.inspect()
@@ -104,7 +104,7 @@ def _validate(
 
 
 def _apply(
-    session: CommandSession, status: ClusterStatus, checked: _Checked
+    connection: CommandConnection, status: ClusterStatus, checked: _Checked
 ) -> tuple[_Checked, bool]:
     """Apply the plan. Return the facts afterwards, and whether the set has failed on this host."""
     plan = checked.plan
@@ -115,7 +115,7 @@ def _apply(
     adding.apply(plan, checked.graph, is_standby=checked.is_standby)
     has_failed = False
     if (plan.has_agent or plan.starts_agent) and not status.restore_wait_ms:
-        checked = checked._replace(queue=adding.settle(session, plan, status.node))
+        checked = checked._replace(queue=adding.settle(connection, plan, status.node))
         own = _own_place(checked.queue, status.node)
         if own is None:
             has_failed = True
@@ -129,7 +129,7 @@ def _apply(
 
 
 def _report(
-    session: CommandSession,
+    connection: CommandConnection,
     status: ClusterStatus,
     checked: _Checked,
     outcome: Mapping[str, Any],
@@ -141,7 +141,7 @@ def _report(
     queue = checked.queue
     recording = checked.recording
     node = status.node
-    held = adding.holders_data(session, plan, recording.safety, queue[0], node) if queue else []
+    held = adding.holders_data(connection, plan, recording.safety, queue[0], node) if queue else []
     found = units_report.result(
         plan, queue, checked.check_failure, checked.preflight_failure, recording.newly_accepted
     )
@@ -155,7 +155,7 @@ def _report(
     warnings += failover_limits
     lease_warnings = []
     if plan.has_agent and queue and not queue[0].status.is_held:
-        lease_warnings = units_report.about_lease(session, plan, queue[0], found["ttl_ms"])
+        lease_warnings = units_report.about_lease(connection, plan, queue[0], found["ttl_ms"])
     warnings += lease_warnings
 
     step = "" if has_failed else units_report.next_step(plan, found, status)
@@ -163,7 +163,7 @@ def _report(
     facts = list(
         units_report.facts(plan, found, is_pending=is_pending, is_automatic=not failover_limits)
     )
-    units_report.report(session, found | {"warnings": warnings}, facts, step)
+    units_report.report(connection, found | {"warnings": warnings}, facts, step)
     if has_failed:
         own = _own_place(queue, node)
         state = "has no agent in the queue" if own is None else own.state
@@ -175,10 +175,12 @@ def _own_place(queue: Sequence[Candidate], node: str) -> Candidate | None:
     return next((candidate for candidate in queue if candidate.node == node), None)
 
 
-def _plan(session: CommandSession, asked: Request, graph: Graph, disks: Sequence[str]) -> Plan:
+def _plan(
+    connection: CommandConnection, asked: Request, graph: Graph, disks: Sequence[str]
+) -> Plan:
     """Return the plan for a request with these replicated disks. Raises Failure."""
     if disks:
-        asked = request.with_disks(asked, disks, below(session, DISKS))
+        asked = request.with_disks(asked, disks, below(connection, DISKS))
     plan = make(asked, graph)
     if not asked.may_drop:
         effects.prevent_losses(plan)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import click
 
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing.completion import complete_recorded_units
-from raftctl.parsing.options import Command, pass_session
+from raftctl.parsing.options import Command, pass_connection
 from raftd.ha.base import text
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -16,8 +16,8 @@ from raftd.workloads.services import agent_of
 
 @click.command(cls=Command, examples="raftctl units forget nginx")
 @click.argument("unit", shell_complete=complete_recorded_units)
-@pass_session
-def forget(session: CommandSession, unit: str) -> None:
+@pass_connection
+def forget(connection: CommandConnection, unit: str) -> None:
     """Delete the records of a decommissioned service.
 
     Use this command so that a retired UNIT is no longer reported as down. First disable and stop
@@ -28,17 +28,17 @@ def forget(session: CommandSession, unit: str) -> None:
     The exit status is 6 if UNIT has an agent. If an agent starts or a record changes while the
     command runs, it deletes nothing and exits with status 8.
     """
-    name = survey.unit_named(session, unit)
-    if candidates := survey.units(session).get(name):
+    name = survey.unit_named(connection, unit)
+    if candidates := survey.units(connection).get(name):
         nodes = ", ".join(sorted({each.node for each in candidates}))
         remedy = f"`systemctl disable --now {agent_of(name)}` on {nodes}, which stops {name}"
         if candidates[0].status.is_held:
             remedy = f"`raftctl units resume {name}`"
         raise Failure(f"{name} is still elected: first run {remedy}", ExitCode.REFUSED)
-    if not survey.forget(session, name):
+    if not survey.forget(connection, name):
         message = f"there are no records of {name}: `raftctl doctor` lists services that are down"
         raise Failure(message, ExitCode.NOT_FOUND)
-    if session.json:
-        session.printer.json({"unit": name, "forgotten": True})
+    if connection.json:
+        connection.printer.json({"unit": name, "forgotten": True})
     else:
-        session.printer.lines([text.clean(f"deleted the records of {name}")])
+        connection.printer.lines([text.clean(f"deleted the records of {name}")])

@@ -12,9 +12,9 @@ from functools import partial
 import click
 
 from raftctl.diagnosis.contact import Contact
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing.completion import complete_units
-from raftctl.parsing.options import Command, pass_session
+from raftctl.parsing.options import Command, pass_connection
 from raftd.client import calls
 from raftd.client.values import Delete, Put
 from raftd.ha.base import text
@@ -39,22 +39,22 @@ _FORCED_TTL_S = 7 * 86_400
 
 @click.command(cls=Command, examples="raftctl units hold postgresql")
 @click.argument("unit", shell_complete=complete_units)
-@pass_session
-def hold(session: CommandSession, unit: str) -> None:
+@pass_connection
+def hold(connection: CommandConnection, unit: str) -> None:
     """Put UNIT into maintenance mode, which disables failover.
 
     Until you run `raftctl units resume`, raftd does not start, stop or move UNIT. No other host
     starts UNIT, even if raftd or the whole host is down. You can stop and start UNIT on its current
     host with systemctl. `raftctl units` shows the service as held.
     """
-    name = survey.unit_named(session, unit)
-    asked = _read(session, name) or _ask(session, name)
+    name = survey.unit_named(connection, unit)
+    asked = _read(connection, name) or _ask(connection, name)
     try:
-        found = _wait(session, name, lambda now: now.step in {SAVED, RESUMING})
+        found = _wait(connection, name, lambda now: now.step in {SAVED, RESUMING})
     finally:
-        is_withdrawn = asked.step == ASKED and _replace(session, name, asked, None)
+        is_withdrawn = asked.step == ASKED and _replace(connection, name, asked, None)
     if found is None or is_withdrawn:
-        if reason := Contact(session).why_unconfirmed(asked.node):
+        if reason := Contact(connection).why_unconfirmed(asked.node):
             refuse(f"{name} is not held, because {reason}: run `raftctl doctor` for advice")
         message = (
             f"{name} is not held, because {asked.node} did not confirm the request: see"
@@ -67,7 +67,7 @@ def hold(session: CommandSession, unit: str) -> None:
     if found.step != SAVED:
         message = f"{found.node} has not yet saved the hold of {name}: run this command again"
         raise Failure(message, ExitCode.OUTCOME_UNKNOWN)
-    _print(session, name, found.node, f"{name} is held on {found.node}", held=True)
+    _print(connection, name, found.node, f"{name} is held on {found.node}", held=True)
 
 
 @click.command(cls=Command, examples="raftctl units resume postgresql")
@@ -77,8 +77,8 @@ def hold(session: CommandSession, unit: str) -> None:
     is_flag=True,
     help="Do not wait for confirmation from a failed host. Power that host off first.",
 )
-@pass_session
-def resume(session: CommandSession, unit: str, force: bool) -> None:
+@pass_connection
+def resume(connection: CommandConnection, unit: str, force: bool) -> None:
     """End maintenance mode for UNIT, and re-enable failover.
 
     The change takes effect when the host that holds UNIT confirms it. If UNIT is stopped on that
@@ -87,33 +87,33 @@ def resume(session: CommandSession, unit: str, force: bool) -> None:
     With --force, another host can start UNIT immediately. If the original host is still running
     UNIT, it then runs on two hosts (split-brain).
     """
-    name = survey.unit_named(session, unit)
-    found = _read(session, name)
-    node = found.node if found else _awaited_holder(session, name, force=force)
+    name = survey.unit_named(connection, unit)
+    found = _read(connection, name)
+    node = found.node if found else _awaited_holder(connection, name, force=force)
     if not node:
-        _print(session, name, _holder(session, name), f"{name} is not held", held=False)
+        _print(connection, name, _holder(connection, name), f"{name} is not held", held=False)
         return
     if found is None:
-        lease = session.do(calls.grant(_FORCED_TTL_S)).id
-        session.do(calls.put(f"{RESUMES}{name}", node, lease))
+        lease = connection.do(calls.grant(_FORCED_TTL_S)).id
+        connection.do(calls.put(f"{RESUMES}{name}", node, lease))
     message = f"{name} is no longer held"
-    while found is not None and not _begin_resuming(session, name, found):
-        found = _read(session, name)
+    while found is not None and not _begin_resuming(connection, name, found):
+        found = _read(connection, name)
     if found is not None and force:
-        session.do(calls.revoke(found.lease))
-        _clear_held_status(session, name)
-        if Contact(session).why_unconfirmed(node):  # Otherwise, its agent confirms the stop.
-            records.change(session, name, partial(_released_by, node))
+        connection.do(calls.revoke(found.lease))
+        _clear_held_status(connection, name)
+        if Contact(connection).why_unconfirmed(node):  # Otherwise, its agent confirms the stop.
+            records.change(connection, name, partial(_released_by, node))
     if force:
         message += f". Make sure that {node} is powered off: it may still be running {name}"
-    elif found is not None and not _ends(session, name, found.lease):
+    elif found is not None and not _ends(connection, name, found.lease):
         message = (
             f"{name} stays held until {node} confirms, which requires raftd and {service_for(name)}"
             f" to be running there, and a working connection to the leader. If {node} has failed,"
             f" power it off first, and then run `raftctl units resume --force {name}`"
         )
         raise Failure(message, ExitCode.OUTCOME_UNKNOWN)
-    _print(session, name, node, message, held=False)
+    _print(connection, name, node, message, held=False)
 
 
 def _released_by(node: str, record: SetRecord) -> SetRecord:
@@ -121,21 +121,21 @@ def _released_by(node: str, record: SetRecord) -> SetRecord:
     return record.released() if is_claimed else record
 
 
-def _clear_held_status(session: CommandSession, name: str) -> None:
+def _clear_held_status(connection: CommandConnection, name: str) -> None:
     """Replace the status of a dead agent, which would show the hold until its lease expires."""
-    for each in survey.locks(session).get(name, ()):
+    for each in survey.locks(connection).get(name, ()):
         if each.status in {QueueStatus.HELD, QueueStatus.HELD_STOPPED}:
             put = Put(place_of(name, each.lease), QueueStatus.WAITS, lease=each.lease)
-            conditional.write_if_value(session, each.state, put)
+            conditional.write_if_value(connection, each.state, put)
 
 
-def _holder(session: CommandSession, name: str) -> str:
-    return survey.queue_of(name, survey.units(session))[0].node
+def _holder(connection: CommandConnection, name: str) -> str:
+    return survey.queue_of(name, survey.units(connection))[0].node
 
 
-def _awaited_holder(session: CommandSession, name: str, *, force: bool) -> str:
+def _awaited_holder(connection: CommandConnection, name: str, *, force: bool) -> str:
     """Return the node with a hold from before a restore. Without `force`, raise Failure for it."""
-    for report in map(agents.decode, below(session, f"{AGENTS}{name}/").values()):
+    for report in map(agents.decode, below(connection, f"{AGENTS}{name}/").values()):
         if report.awaited_holder:
             if not force:
                 refuse(f"{name} may still be running, because {'; '.join(report.obstacles[:1])}")
@@ -143,32 +143,32 @@ def _awaited_holder(session: CommandSession, name: str, *, force: bool) -> str:
     return ""
 
 
-def _ask(session: CommandSession, name: str) -> Hold:
-    _awaited_holder(session, name, force=False)
-    holder = survey.queue_of(name, survey.units(session))[0]
+def _ask(connection: CommandConnection, name: str) -> Hold:
+    _awaited_holder(connection, name, force=False)
+    holder = survey.queue_of(name, survey.units(connection))[0]
     node = holder.node
-    if holder.is_vetoed and records.read(session, name).is_contested_for(node):
+    if holder.is_vetoed and records.read(connection, name).is_contested_for(node):
         # Maintenance mode would open the guard on a host that must not start the set.
         refuse(f"{name} cannot be held on {node}, where it {holder.state}")
-    asked = Hold(node, ASKED, session.do(calls.grant(_TTL_S)).id, int(time.time() * 1000))
-    if _replace(session, name, None, asked):
+    asked = Hold(node, ASKED, connection.do(calls.grant(_TTL_S)).id, int(time.time() * 1000))
+    if _replace(connection, name, None, asked):
         return asked
-    return _read(session, name) or asked  # another administrator was faster
+    return _read(connection, name) or asked  # another administrator was faster
 
 
-def _begin_resuming(session: CommandSession, name: str, found: Hold) -> bool:
+def _begin_resuming(connection: CommandConnection, name: str, found: Hold) -> bool:
     if found.step == ASKED:
-        return _replace(session, name, found, None)
-    return _replace(session, name, found, found._replace(step=RESUMING))
+        return _replace(connection, name, found, None)
+    return _replace(connection, name, found, found._replace(step=RESUMING))
 
 
-def _ends(session: CommandSession, name: str, lease: int) -> bool:
-    last = _wait(session, name, lambda now: now.lease != lease)
+def _ends(connection: CommandConnection, name: str, lease: int) -> bool:
+    last = _wait(connection, name, lambda now: now.lease != lease)
     return last is None or last.lease != lease
 
 
-def _read(session: CommandSession, name: str) -> Hold | None:
-    if (value := below(session, HOLDS).get(name)) is None:
+def _read(connection: CommandConnection, name: str) -> Hold | None:
+    if (value := below(connection, HOLDS).get(name)) is None:
         return None
     found = services.decode(Hold(), value)
     if services.encode(found) != value:
@@ -176,23 +176,25 @@ def _read(session: CommandSession, name: str) -> Hold | None:
     return found
 
 
-def _replace(session: CommandSession, name: str, old: Hold | None, new: Hold | None) -> bool:
+def _replace(connection: CommandConnection, name: str, old: Hold | None, new: Hold | None) -> bool:
     key = f"{HOLDS}{name}"
     old_value = None if old is None else services.encode(old)
     change = Delete(key) if new is None else Put(key, services.encode(new), lease=new.lease)
-    return conditional.write_if_value(session, old_value, change)
+    return conditional.write_if_value(connection, old_value, change)
 
 
-def _wait(session: CommandSession, name: str, is_done: Callable[[Hold], bool]) -> Hold | None:
+def _wait(connection: CommandConnection, name: str, is_done: Callable[[Hold], bool]) -> Hold | None:
     """Poll the hold until `is_done`, its deletion or the timeout, and return its last value."""
-    end = time.monotonic() + (session.timeout or CONFIRM_S)
-    while (found := _read(session, name)) and not is_done(found) and time.monotonic() < end:
+    end = time.monotonic() + (connection.timeout or CONFIRM_S)
+    while (found := _read(connection, name)) and not is_done(found) and time.monotonic() < end:
         time.sleep(survey.POLL_S)
     return found
 
 
-def _print(session: CommandSession, name: str, node: str, message: str, *, held: bool) -> None:
-    if session.json:
-        session.printer.json({"unit": name, "node": node, "held": held})
+def _print(
+    connection: CommandConnection, name: str, node: str, message: str, *, held: bool
+) -> None:
+    if connection.json:
+        connection.printer.json({"unit": name, "node": node, "held": held})
     else:
-        session.printer.lines([text.clean(message)])
+        connection.printer.lines([text.clean(message)])

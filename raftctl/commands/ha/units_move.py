@@ -7,9 +7,9 @@ import click
 from raftctl.commands.ha import units_prefer
 from raftctl.commands.ha.eviction import HELD, Eviction
 from raftctl.diagnosis.switchover_warnings import SwitchoverWarnings
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing.completion import complete_members, complete_units
-from raftctl.parsing.options import Command, pass_session
+from raftctl.parsing.options import Command, pass_connection
 from raftd.client import calls
 from raftd.ha.base import text
 from raftd.ha.base.exit_codes import ExitCode
@@ -26,8 +26,8 @@ _DOCTOR = "run `raftctl doctor` for advice"
 @click.command(cls=Command, examples="raftctl units move nginx node2")
 @click.argument("unit", shell_complete=complete_units)
 @click.argument("member", metavar="NODE", shell_complete=complete_members)
-@pass_session
-def move(session: CommandSession, unit: str, member: str) -> None:
+@pass_connection
+def move(connection: CommandConnection, unit: str, member: str) -> None:
     """Move UNIT to NODE (planned switchover).
 
     The current holder stops UNIT before NODE starts it. The command waits until UNIT is running on
@@ -40,42 +40,42 @@ def move(session: CommandSession, unit: str, member: str) -> None:
     holder stop UNIT. It refuses, with exit status 6, if UNIT has a shared disk or an unprotected
     container, but no fencing.
     """
-    name, node = survey.unit_named(session, unit), member
-    found = Survey(session)
+    name, node = survey.unit_named(connection, unit), member
+    found = Survey(connection)
     before = survey.queue_of(name, found.units)[0].node
-    eviction = Eviction(session, before, node)
+    eviction = Eviction(connection, before, node)
     if before != node:
-        _check(session, found, name, node)
+        _check(connection, found, name, node)
         if eviction.fetch_contact().misses_requests(node):
             refuse(f"the leader cannot reach {node}, so {name} stays on {before}: {_DOCTOR}")
         eviction.plan(found, [name])
         _check_eviction(eviction, name, before, node)
-        warnings = SwitchoverWarnings(session, found.units)
+        warnings = SwitchoverWarnings(connection, found.units)
         warnings.refuse_if_unstoppable(name, before)
         warnings.warn_about_preflight(name, node)
         warnings.warn_about_lost_units(name, before, node)
     if (preference := found.preference(name)).returns:
-        units_prefer.suspend_return(session, name, preference)
+        units_prefer.suspend_return(connection, name, preference)
     if before != node:
-        session.do(calls.put(MOVES + name, node, None))
-    _wait(session, eviction, name, before, node)
-    if session.json:
-        session.printer.json({"unit": name, "node": node, "before": before})
+        connection.do(calls.put(MOVES + name, node, None))
+    _wait(connection, eviction, name, before, node)
+    if connection.json:
+        connection.printer.json({"unit": name, "node": node, "before": before})
     else:
         lines = [f"{node} runs {name}"]
         if preference.returns:
             lines.append(
                 f"To re-enable failback, run `{units_prefer.command_for(name, preference)}`"
             )
-        session.printer.lines(map(text.clean, lines))
+        connection.printer.lines(map(text.clean, lines))
 
 
-def _check(session: CommandSession, found: Survey, name: str, node: str) -> None:
+def _check(connection: CommandConnection, found: Survey, name: str, node: str) -> None:
     """Raise Failure if the service cannot move to `node`."""
     _check_movable(found, name)
     candidate = next((each for each in found.units[name] if each.node == node), None)
     if candidate is None:
-        status = session.do(node_calls.status(session.timeout_ms))
+        status = connection.do(node_calls.status(connection.timeout_ms))
         member = status.member(node)
         if member is None:
             message = f'member "{node}" does not exist: run `raftctl members` to list the members'
@@ -119,7 +119,9 @@ def _check_eviction(eviction: Eviction, name: str, before: str, node: str) -> No
         )
 
 
-def _wait(session: CommandSession, eviction: Eviction, name: str, before: str, node: str) -> None:
+def _wait(
+    connection: CommandConnection, eviction: Eviction, name: str, before: str, node: str
+) -> None:
     """Wait until `node` runs the service. Raises Failure if the switchover fails."""
 
     def evict(cluster: Survey) -> None:
@@ -128,7 +130,7 @@ def _wait(session: CommandSession, eviction: Eviction, name: str, before: str, n
             _check_eviction(eviction, name, before, node)
         except Failure as failure:
             if failure.code is ExitCode.REFUSED:
-                survey.withdraw_move(session, name, node)
+                survey.withdraw_move(connection, name, node)
             raise
 
     def runs(found: Survey) -> bool | None:
@@ -147,4 +149,4 @@ def _wait(session: CommandSession, eviction: Eviction, name: str, before: str, n
         now = "" if holder.node == node else f". The holder is now {holder.node}"
         raise Failure(f"{message}{now}")
 
-    survey.until(session, runs, before, [name] if before != node else [])
+    survey.until(connection, runs, before, [name] if before != node else [])

@@ -11,10 +11,10 @@ from typing import Any
 import click
 
 from raftctl.diagnosis import failback
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing import ttl
 from raftctl.parsing.completion import complete_members, complete_units
-from raftctl.parsing.options import Command, pass_session
+from raftctl.parsing.options import Command, pass_connection
 from raftd.client import calls
 from raftd.client.values import Put
 from raftd.ha.base import text
@@ -47,9 +47,13 @@ raftctl units prefer nginx --none
     help="Fail back automatically when a more preferred host has been eligible for this long.",
 )
 @click.option("--none", is_flag=True, help="Remove the preference.")
-@pass_session
+@pass_connection
 def prefer(
-    session: CommandSession, unit: str, nodes: tuple[str, ...], return_after: int | None, none: bool
+    connection: CommandConnection,
+    unit: str,
+    nodes: tuple[str, ...],
+    return_after: int | None,
+    none: bool,
 ) -> None:
     """Set the preferred hosts of UNIT, and configure failback.
 
@@ -61,7 +65,7 @@ def prefer(
     maintenance mode, during a reboot, or to a drained host. `raftctl units move` suspends failback
     until you run this command again.
     """
-    name = survey.unit_named(session, unit)
+    name = survey.unit_named(connection, unit)
     if none and (nodes or return_after):
         raise click.UsageError("--none cannot be combined with NODE or --return-after.")
     if not none and not nodes:
@@ -70,22 +74,24 @@ def prefer(
         if nodes.count(node) > 1:
             raise click.UsageError(f"Specify each node only once: {node!r} is repeated.")
 
-    cluster = Survey(session)
+    cluster = Survey(connection)
     previous = cluster.preference(name)
     wanted = Preference(nodes, (return_after or 0) * 1000)
     # A stored preference can be removed even if its unit no longer exists.
     removes_preference = none and previous != Preference()
     if not removes_preference:
-        _check(session, cluster, name, nodes)
+        _check(connection, cluster, name, nodes)
     key = f"{PREFERENCES}{name}"
     if none:
-        session.do(calls.delete(key, prefix=False))
+        connection.do(calls.delete(key, prefix=False))
     else:
-        session.do(calls.put(key, preferences.encode(wanted), None))
+        connection.do(calls.put(key, preferences.encode(wanted), None))
 
-    if session.json:
+    if connection.json:
         has_changed = wanted != previous
-        session.printer.json({"unit": name, "preference": as_json(wanted), "changed": has_changed})
+        connection.printer.json(
+            {"unit": name, "preference": as_json(wanted), "changed": has_changed}
+        )
         return
     lines = [f"{name} prefers {in_words(wanted)}"]
     with_agent = {candidate.node for candidate in cluster.units.get(name, ())}
@@ -94,11 +100,13 @@ def prefer(
         lines.append(f"{agent_of(name)} is not currently running on {', '.join(without_agent)}")
     if cluster.drained:
         with suppress(Failure):  # the preference has been saved
-            lines += failback.hints(name, Survey(session))
-    session.printer.lines(map(text.clean, lines))
+            lines += failback.hints(name, Survey(connection))
+    connection.printer.lines(map(text.clean, lines))
 
 
-def _check(session: CommandSession, cluster: Survey, name: str, nodes: tuple[str, ...]) -> None:
+def _check(
+    connection: CommandConnection, cluster: Survey, name: str, nodes: tuple[str, ...]
+) -> None:
     """Raise Failure if the service or one of the nodes is unknown.
 
     A unit that is installed on this host is accepted before it is elected, so that the preference
@@ -107,18 +115,18 @@ def _check(session: CommandSession, cluster: Survey, name: str, nodes: tuple[str
     if name not in cluster.units and services.state(name, "LoadState") != "loaded":
         message = f"no host runs {name}, and it is not installed on this host: see `raftctl units`"
         raise Failure(message, ExitCode.NOT_FOUND)
-    members = {member.name for member in session.do(node_calls.status()).members}
+    members = {member.name for member in connection.do(node_calls.status()).members}
     for node in nodes:
         if node not in members:
             message = f'member "{node}" does not exist: run `raftctl members` to list the members'
             raise Failure(message, ExitCode.NOT_FOUND)
 
 
-def suspend_return(session: CommandSession, name: str, preference: Preference) -> None:
+def suspend_return(connection: CommandConnection, name: str, preference: Preference) -> None:
     """Suspend failback, unless the preference was changed concurrently. Raises Failure."""
     key = f"{PREFERENCES}{name}"
     put = Put(key, preferences.encode(preference._replace(suspended=True)))
-    conditional.write_if_value(session, preferences.encode(preference), put)
+    conditional.write_if_value(connection, preferences.encode(preference), put)
 
 
 def in_words(preference: Preference) -> str:

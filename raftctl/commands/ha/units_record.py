@@ -12,13 +12,13 @@ from typing import Any
 import click
 
 from raftctl.diagnosis.contact import Contact
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing.completion import (
     complete_members,
     complete_record_items,
     complete_recorded_units,
 )
-from raftctl.parsing.options import Command, pass_session
+from raftctl.parsing.options import Command, pass_connection
 from raftd.ha.base import text
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
@@ -67,8 +67,8 @@ accept_option = click.option(
     shell_complete=complete_members,
     help="State that NODE has the current data. This copies nothing.",
 )
-@pass_session
-def record(session: CommandSession, /, unit: str, **given: Any) -> None:
+@pass_connection
+def record(connection: CommandConnection, /, unit: str, **given: Any) -> None:
     """Show or change what UNIT needs, and which host has its data.
 
     The holder records the set's mounts, fencing, exclusive check, addresses and local data. A host
@@ -84,13 +84,13 @@ def record(session: CommandSession, /, unit: str, **given: Any) -> None:
     The exit status is 5 if UNIT, ITEM or NODE is unknown. It is 6 if the statement contradicts what
     raftd sees, for example because UNIT is running on another host. A refusal changes nothing.
     """
-    name = survey.unit_named(session, unit)
-    hosts = _Hosts(session, name)
+    name = survey.unit_named(connection, unit)
+    hosts = _Hosts(connection, name)
     has_changed = False
 
     def edit(old: SetRecord) -> SetRecord:
         nonlocal has_changed
-        if not old.revisions[keys.needs_of(name)] and name not in survey.elected(session):
+        if not old.revisions[keys.needs_of(name)] and name not in survey.elected(connection):
             message = f"there is no record of {name}: run `raftctl units` to list units"
             raise Failure(message, ExitCode.NOT_FOUND)
         new = _without(old, given["remove"])
@@ -102,16 +102,16 @@ def record(session: CommandSession, /, unit: str, **given: Any) -> None:
         has_changed = new != old
         return new
 
-    vetoed_before = _vetoed(session, name)
-    records.change(session, name, edit)
+    vetoed_before = _vetoed(connection, name)
+    records.change(connection, name, edit)
     if has_changed and vetoed_before:
-        _wait_for_agents(session, name, vetoed_before)
-    current = records.read(session, name)
-    if session.json:
-        session.printer.json(as_json(current) | {"changed": has_changed})
+        _wait_for_agents(connection, name, vetoed_before)
+    current = records.read(connection, name)
+    if connection.json:
+        connection.printer.json(as_json(current) | {"changed": has_changed})
     else:
         rows = [("Unit", name), *facts(current)]
-        session.printer.lines(text.clean(f"{head:<11}{line}") for head, line in rows)
+        connection.printer.lines(text.clean(f"{head:<11}{line}") for head, line in rows)
 
 
 def _without(old: SetRecord, items: Sequence[str]) -> SetRecord:
@@ -125,8 +125,8 @@ def _without(old: SetRecord, items: Sequence[str]) -> SetRecord:
 class _Hosts:
     """Checks an administrator's statements about hosts against the queue. Raises Failure."""
 
-    def __init__(self, session: CommandSession, unit: str) -> None:
-        self._session = session
+    def __init__(self, connection: CommandConnection, unit: str) -> None:
+        self._connection = connection
         self._unit = unit
 
     def confirm_off(self, old: SetRecord, node: str) -> SetRecord:
@@ -141,7 +141,7 @@ class _Hosts:
             self._check_member(node)
             if claim.in_use:
                 refuse(f"{claim.node}, not {node}, may still use {vetoes.describe(claim.in_use)}")
-        is_responding = not Contact(self._session).why_unconfirmed(node)
+        is_responding = not Contact(self._connection).why_unconfirmed(node)
         if claim.in_use and is_responding and self._machine_of(node) == claim.machine:
             refuse(
                 f"{node} is not off: its node responds, and its agent releases"
@@ -158,7 +158,7 @@ class _Hosts:
         is_same_host = claim.node == node and machine in {"", claim.machine}
         if is_same_host and not old.is_claim_unknown:
             return old
-        for holder in survey.units(self._session).get(self._unit, [])[:1]:
+        for holder in survey.units(self._connection).get(self._unit, [])[:1]:
             is_active = holder.status.is_running or holder.status.is_held
             is_starting = holder.lease == claim.lease and not old.is_claim_unknown
             if (is_active or is_starting) and holder.node != node:
@@ -172,19 +172,19 @@ class _Hosts:
                 f"{claim.node} may still use {vetoes.describe(hazards)}: power it off, and add"
                 f" --confirm-off {claim.node}"
             )
-        if node == Contact(self._session).status.node:
+        if node == Contact(self._connection).status.node:
             _check_data_exists(old)
-        new_claim = DataClaim(node, machine, records.cluster_id(self._session))
+        new_claim = DataClaim(node, machine, records.cluster_id(self._connection))
         return old._replace(claim=new_claim, is_claim_unknown=False)
 
     def _machine_of(self, node: str) -> str:
         """Return the machine ID that the node's newest agent reports, or an empty string."""
-        queue = survey.units(self._session).get(self._unit, [])
-        report = survey.reports(self._session, {self._unit: queue}).get((self._unit, node))
+        queue = survey.units(self._connection).get(self._unit, [])
+        report = survey.reports(self._connection, {self._unit: queue}).get((self._unit, node))
         return report.machine if report else ""
 
     def _check_member(self, node: str) -> None:
-        if Contact(self._session).status.member(node) is None:
+        if Contact(self._connection).status.member(node) is None:
             message = f'member "{node}" does not exist: run `raftctl members` to list the members'
             raise Failure(message, ExitCode.NOT_FOUND)
 
@@ -200,17 +200,19 @@ def _check_data_exists(old: SetRecord) -> None:
             )
 
 
-def _vetoed(session: CommandSession, unit: str) -> set[tuple[int, str]]:
+def _vetoed(connection: CommandConnection, unit: str) -> set[tuple[int, str]]:
     """Return the lease and the status of each agent that cannot start the set."""
-    queue = survey.units(session).get(unit, [])
+    queue = survey.units(connection).get(unit, [])
     return {(candidate.lease, candidate.state) for candidate in queue if candidate.cannot_start}
 
 
-def _wait_for_agents(session: CommandSession, unit: str, before: set[tuple[int, str]]) -> None:
+def _wait_for_agents(
+    connection: CommandConnection, unit: str, before: set[tuple[int, str]]
+) -> None:
     """Give the agents time to notice the change, so that a following move is not refused."""
     end = time.monotonic() + _NOTICE_S
     with suppress(Failure):
-        while time.monotonic() < end and _vetoed(session, unit) & before:
+        while time.monotonic() < end and _vetoed(connection, unit) & before:
             time.sleep(survey.POLL_S)
 
 

@@ -8,9 +8,9 @@ from typing import Any
 import click
 
 from raftctl.commands.ha.units_report import report
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing.completion import complete_units
-from raftctl.parsing.options import Command, pass_session
+from raftctl.parsing.options import Command, pass_connection
 from raftd.ha.cluster import survey
 from raftd.ha.provision import adding, own_files
 from raftd.ha.provision.existing import local_unit
@@ -26,8 +26,8 @@ raftctl units remove nginx
 @click.command(cls=Command, examples=_EXAMPLES)
 @click.argument("unit", shell_complete=complete_units)
 @click.option("--dry-run", is_flag=True, help="Validate and show the changes, but make none.")
-@pass_session
-def remove(session: CommandSession, unit: str, dry_run: bool) -> None:
+@pass_connection
+def remove(connection: CommandConnection, unit: str, dry_run: bool) -> None:
     """Remove a service or a floating address from this host.
 
     Run this command as root. It stops UNIT on this host, disables its agent, and deletes the files
@@ -44,17 +44,19 @@ def remove(session: CommandSession, unit: str, dry_run: bool) -> None:
     """
     found: dict[str, Any] = {"unit": unit, "changed": False, "dry_run": dry_run}
     found |= {"deleted": [], "kept": [], "disabled": [], "remaining": [], "warnings": []}
-    status = cluster_status(session)
+    status = cluster_status(connection)
     with own_files.locked():
         if (name := local_unit(unit)) is None:
-            report(session, found, [("Unchanged", f"{unit} is not set up on this host")], "")
+            report(connection, found, [("Unchanged", f"{unit} is not set up on this host")], "")
             return
-        removal = Removal(session, status, name, adding.current_graph(name, may_reload=not dry_run))
+        removal = Removal(
+            connection, status, name, adding.current_graph(name, may_reload=not dry_run)
+        )
         removal.check()
         warnings = [f"before another host runs {name}: {each}" for each in removal.risks()]
         if not dry_run:
             removal.apply()
-    queue = survey.units(session).get(name, []) if removal.is_member else []
+    queue = survey.units(connection).get(name, []) if removal.is_member else []
     queue = [each for each in queue if each.node != status.node]
     warnings += [
         f"{each} was written or edited by hand: delete it if you no longer need it"
@@ -91,4 +93,4 @@ def remove(session: CommandSession, unit: str, dry_run: bool) -> None:
         step = f"{name} is stopped. To run it without raftd: `systemctl enable --now {units}`"
     hosts = "; ".join(f"{each.node}: {each.state}" for each in queue)
     nobody = "no hosts" if removal.is_member else "unknown, because this node was removed"
-    report(session, found, [("Remaining", hosts or nobody)], step)
+    report(connection, found, [("Remaining", hosts or nobody)], step)

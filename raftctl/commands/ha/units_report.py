@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from shlex import quote
 from typing import Any, NamedTuple
 
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftd.ha.base import formats, text
 from raftd.ha.base.margins import CLOCK_FACTOR
 from raftd.ha.cluster import lease_calls
@@ -39,16 +39,21 @@ class _NotifyState(NamedTuple):
 
 
 def report(
-    session: CommandSession, found: Mapping[str, Any], more: Sequence[tuple[str, str]], step: str
+    connection: CommandConnection,
+    found: Mapping[str, Any],
+    more: Sequence[tuple[str, str]],
+    step: str,
 ) -> None:
     """Print the result of a command: the changes, other facts, warnings and a next step."""
-    if session.json:
-        session.printer.json({**found, "next_step": step})
+    if connection.json:
+        connection.printer.json({**found, "next_step": step})
         return
     rows = [(_STEPS[key][found["dry_run"]], each) for key in _STEPS for each in found.get(key, ())]
     rows += [*more, *(("Warning", each) for each in found["warnings"]), ("Next", step)]
     width = max(len(label) for label, _ in rows)
-    session.printer.lines(text.clean(f"{label:<{width}}  {line}") for label, line in rows if line)
+    connection.printer.lines(
+        text.clean(f"{label:<{width}}  {line}") for label, line in rows if line
+    )
 
 
 def result(
@@ -181,14 +186,16 @@ def about_old_setup(plan: Plan, removed: Collection[str]) -> Iterator[str]:
         yield f"{last}. This change clears that finding, but not its cause"
 
 
-def about_lease(session: CommandSession, plan: Plan, holder: Candidate, ttl_ms: int) -> list[str]:
+def about_lease(
+    connection: CommandConnection, plan: Plan, holder: Candidate, ttl_ms: int
+) -> list[str]:
     """Name the settings that take effect only with the holder's next lease."""
     old = [
         f"{key} setting"
         for key in ("stop_time", "fence")
         if plan.table.get(key) != plan.old_table.get(key)
     ]
-    lease = session.do(lease_calls.leases(stale=True)).get(holder.lease)
+    lease = connection.do(lease_calls.leases(stale=True)).get(holder.lease)
     if lease is not None and lease.ttl_ms != ttl_ms:
         old.insert(0, f"TTL of {formats.duration(lease.ttl_ms)}")
     until = "until you move the set with `raftctl units move`"

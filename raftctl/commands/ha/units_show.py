@@ -11,10 +11,10 @@ from raftctl.commands.ha import units_prefer
 from raftctl.diagnosis import failback
 from raftctl.diagnosis.contact import Contact
 from raftctl.output import table
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.output.table import Cell, Column
 from raftctl.parsing.completion import complete_units
-from raftctl.parsing.options import Command, pass_session
+from raftctl.parsing.options import Command, pass_connection
 from raftd.ha.base import formats as words
 from raftd.ha.base import text
 from raftd.ha.base.failure import Failure
@@ -43,8 +43,8 @@ _SETTINGS = (
 
 @click.command(cls=Command, examples="raftctl units show nginx")
 @click.argument("unit", shell_complete=complete_units)
-@pass_session
-def show(session: CommandSession, unit: str) -> None:
+@pass_connection
+def show(connection: CommandConnection, unit: str) -> None:
     """Show UNIT's settings and the units that fail over with it.
 
     The units that fail over together form a set. The set and its settings are read from this host's
@@ -56,7 +56,7 @@ def show(session: CommandSession, unit: str) -> None:
     command in the "Setup" line. Only root can read a settings file. Other users see the settings
     that this host's agent reports, without commands, URLs and these two lines.
     """
-    name = survey.unit_named(session, unit)
+    name = survey.unit_named(connection, unit)
     if Files("").elected() & {name, f"{unit}.target"} == {f"{unit}.target"}:
         name = f"{unit}.target"  # the node may be down
     found: dict[str, Any] = {"unit": name, "hosts": None, "last_move": None, "preference": None}
@@ -64,27 +64,27 @@ def show(session: CommandSession, unit: str) -> None:
     silence, preference = None, Preference()
     hints: list[str] = []
     try:
-        cluster = Survey(session)
+        cluster = Survey(connection)
         candidates, preference = cluster.units.get(name, ()), cluster.preference(name)
         if candidates:
-            hints += Contact(session).hints(name, candidates[0].node)
+            hints += Contact(connection).hints(name, candidates[0].node)
         hints += failback.hints(name, cluster)
         found["preference"] = units_prefer.as_json(preference)
-        found["hosts"] = _hosts(session, name, list(candidates))
+        found["hosts"] = _hosts(connection, name, list(candidates))
         if candidates and not candidates[0].status.is_held:
-            lease = session.do(lease_calls.leases(stale=True)).get(candidates[0].lease)
+            lease = connection.do(lease_calls.leases(stale=True)).get(candidates[0].lease)
             found["holder_ttl_ms"] = lease.ttl_ms if lease else None
-        if (value := below(session, SERVICES).get(name)) is not None:
+        if (value := below(connection, SERVICES).get(name)) is not None:
             found["last_move"] = services.decode(Move(), value)._asdict()
     except Failure as failure:
         silence = failure
     try:
-        local, refusal = _on_this_host(session, name)
+        local, refusal = _on_this_host(connection, name)
     except Failure as failure:
         raise silence or failure from None
     found |= local
-    printer = session.printer
-    if session.json:
+    printer = connection.printer
+    if connection.json:
         printer.json(found)
     elif found["set"]:
         rows = [[Cell(word) for word in each.values()] for each in found["set"]]
@@ -98,9 +98,11 @@ def show(session: CommandSession, unit: str) -> None:
         raise problem
 
 
-def _hosts(session: CommandSession, name: str, queue: list[Candidate]) -> list[dict[str, Any]]:
+def _hosts(
+    connection: CommandConnection, name: str, queue: list[Candidate]
+) -> list[dict[str, Any]]:
     """Return the JSON object for each host in the queue. Raises Failure."""
-    reports = survey.reports(session, {name: queue})
+    reports = survey.reports(connection, {name: queue})
     hosts = []
     for candidate in queue:
         report = reports[name, candidate.node]
@@ -123,11 +125,13 @@ def _describe_host(host: dict[str, Any]) -> str:
     return description
 
 
-def _on_this_host(session: CommandSession, name: str) -> tuple[dict[str, Any], Failure | None]:
+def _on_this_host(
+    connection: CommandConnection, name: str
+) -> tuple[dict[str, Any], Failure | None]:
     """Return the local set and its settings, and why an agent would reject it. Raises Failure."""
     files = Files(name)
     is_private = visible.is_private(name)
-    known = visible.reported_settings(session, name) if is_private else settings.load(name)
+    known = visible.reported_settings(connection, name) if is_private else settings.load(name)
     chosen = known or settings.Settings()
     graph = Graph(query, files.hints())
     check_loaded(name, graph[graph.real_name(name)].load)

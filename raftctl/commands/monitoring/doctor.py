@@ -9,8 +9,8 @@ import msgspec
 
 from raftctl.diagnosis import check, stopped_node
 from raftctl.output import findings_view
-from raftctl.output.command_session import CommandSession
-from raftctl.parsing.options import Command, pass_session
+from raftctl.output.command_connection import CommandConnection
+from raftctl.parsing.options import Command, pass_connection
 from raftd.findings import Finding
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -33,8 +33,8 @@ raftctl doctor -o json | jq -r '.findings[].code'
     type=click.Path(path_type=Path, dir_okay=False, readable=False),
     help="The configuration file to check if the node does not respond.",
 )
-@pass_session
-def doctor(session: CommandSession, config: Path | None) -> int:
+@pass_connection
+def doctor(connection: CommandConnection, config: Path | None) -> int:
     """Diagnose problems and suggest how to fix them.
 
     Lists the problems (findings) that all reachable nodes report, each with its cause and a
@@ -48,21 +48,21 @@ def doctor(session: CommandSession, config: Path | None) -> int:
     """
     answered: list[str] = []
     try:
-        status = session.do(node_calls.status())
+        status = connection.do(node_calls.status())
     except Failure as failure:
         if failure.code not in {ExitCode.NO_DAEMON, ExitCode.NO_QUORUM}:
             raise
-        files = [config] if config else stopped_node.configurations(session)
+        files = [config] if config else stopped_node.configurations(connection)
         is_of_the_system = all(file.parent == stopped_node.SYSTEM_DIRECTORY for file in files)
         if not files:
             raise
         if config is None and is_of_the_system and discovery.is_fresh():
-            return _show(session, check.State.UNKNOWN, [_not_set_up()], answered)
+            return _show(connection, check.State.UNKNOWN, [_not_set_up()], answered)
         found = [each for file in files for each in stopped_node.examine(file, failure)]
     else:
         found = [_with_log_lines(finding, status.node) for finding in status.findings]
         answered = [member.name for member in status.members if member.reachable]
-    return _show(session, check.state_of(found), found, answered)
+    return _show(connection, check.state_of(found), found, answered)
 
 
 def _with_log_lines(finding: Finding, node: str) -> Finding:
@@ -80,10 +80,10 @@ def _not_set_up() -> Finding:
 
 
 def _show(
-    session: CommandSession, state: check.State, found: list[Finding], answered: list[str]
+    connection: CommandConnection, state: check.State, found: list[Finding], answered: list[str]
 ) -> int:
-    printer = session.printer
-    if session.json:
+    printer = connection.printer
+    if connection.json:
         listed = msgspec.to_builtins(found)
         printer.json({"state": state.name.lower(), "findings": listed, "answered": answered})
     elif found:

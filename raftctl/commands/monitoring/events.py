@@ -11,8 +11,8 @@ import click
 from raftctl.diagnosis.contact import Contact
 from raftctl.diagnosis.explain import leaders, moves, outages, records
 from raftctl.output import table
-from raftctl.output.command_session import CommandSession
-from raftctl.parsing.options import Command, pass_session
+from raftctl.output.command_connection import CommandConnection
+from raftctl.parsing.options import Command, pass_connection
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.formats import moment
 from raftd.ha.base.text import clean
@@ -47,8 +47,8 @@ class _Line(NamedTuple):
 @click.option(
     "--since", metavar="DURATION", help="Show only recent events, such as the last 90min or 7d."
 )
-@pass_session
-def events(session: CommandSession, since: str | None) -> None:
+@pass_connection
+def events(connection: CommandConnection, since: str | None) -> None:
     """List leader changes, failovers, outages and restarts.
 
     Events are listed oldest first. They include every move of a service, and every interval in
@@ -61,17 +61,17 @@ def events(session: CommandSession, since: str | None) -> None:
         first_ms = 0 if since is None else (time.time() - duration_s(since)) * 1000
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--since") from None
-    recorded = records.fetch(session)
+    recorded = records.fetch(connection)
     gaps = [f"the events of {node} are missing: it {why}" for node, why in recorded.missing.items()]
     lines = list(_of_nodes(recorded))
     try:
-        lines.extend(_of_units(session))
+        lines.extend(_of_units(connection))
     except Failure as failure:
         gaps.append(f"the moves and outages of services are missing: {failure}")
     lines = [line for line in lines if line.is_after(first_ms)]
     lines.sort(key=lambda line: line.time_ms)
-    printer = session.printer
-    if session.json:
+    printer = connection.printer
+    if connection.json:
         for line in lines:
             printer.json(line._asdict())
     elif lines:
@@ -84,20 +84,22 @@ def events(session: CommandSession, since: str | None) -> None:
         click.echo(f"raftctl: {clean(gap)}", err=True)
 
 
-def _of_units(session: CommandSession) -> Iterator[_Line]:
-    known = moves.moves(session)
-    elected = survey.elected(session)
+def _of_units(connection: CommandConnection) -> Iterator[_Line]:
+    known = moves.moves(connection)
+    elected = survey.elected(connection)
     units = sorted(elected.union(move.unit for move in known))
     if not units:
         return
-    by_unit = {unit: outages.outages(session, unit, is_elected=unit in elected) for unit in units}
+    by_unit = {
+        unit: outages.outages(connection, unit, is_elected=unit in elected) for unit in units
+    }
     unclear = {move.unit for move in known if move.reason == UNRECORDED}
-    changes = {unit: moves.lock_changes(session, unit) for unit in unclear}
+    changes = {unit: moves.lock_changes(connection, unit) for unit in unclear}
     for move in known:
         cause = moves.cause_of(move, changes.get(move.unit, ()), by_unit[move.unit])
         text = f"{move.unit} {move.way}: {cause}"
         yield _Line(move.time_ms, "unit", move.node, text, unit=move.unit)
-    now_ms = outages.current_time_ms(Contact(session))
+    now_ms = outages.current_time_ms(Contact(connection))
     for unit in units:
         for outage in by_unit[unit]:
             text = f"{unit} was down {outage.in_words(now_ms)}"

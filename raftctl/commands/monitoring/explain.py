@@ -10,9 +10,9 @@ from raftctl.diagnosis.explain import leaders, records
 from raftctl.diagnosis.explain.causes import MAY_BLOCK_WRITES
 from raftctl.diagnosis.explain.services import explain_unit
 from raftctl.output import table
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing.completion import complete_units
-from raftctl.parsing.options import Command, pass_session
+from raftctl.parsing.options import Command, pass_connection
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.formats import duration, moment
@@ -32,8 +32,8 @@ Facts = list[tuple[str, str | None]]
 
 @click.command(cls=Command, examples=_EXAMPLES)
 @click.argument("what", metavar="[TERM|UNIT]", required=False, shell_complete=complete_units)
-@pass_session
-def explain(session: CommandSession, what: str | None) -> None:
+@pass_connection
+def explain(connection: CommandConnection, what: str | None) -> None:
     """Explain why the leader changed or a service failed over.
 
     Without an argument, the command explains the last leader change. With TERM, it explains the
@@ -45,13 +45,13 @@ def explain(session: CommandSession, what: str | None) -> None:
     TERM or UNIT.
     """
     if what is None or (what.isdecimal() and len(what) <= 20):
-        found = _explain_term(session, None if what is None else int(what))
+        found = _explain_term(connection, None if what is None else int(what))
         facts = _term_facts(found)
     else:
-        found = explain_unit(session, survey.unit_named(session, what))
+        found = explain_unit(connection, survey.unit_named(connection, what))
         facts = _unit_facts(found)
-    printer = session.printer
-    if session.json:
+    printer = connection.printer
+    if connection.json:
         printer.json(found)
         return
     facts += [("Seen", line) for line in found["evidence"]]
@@ -61,8 +61,8 @@ def explain(session: CommandSession, what: str | None) -> None:
     printer.lines(table.fields(pairs, printer.columns, printer.paint))
 
 
-def _explain_term(session: CommandSession, term: int | None) -> dict[str, Any]:
-    found = records.fetch(session)
+def _explain_term(connection: CommandConnection, term: int | None) -> dict[str, Any]:
+    found = records.fetch(connection)
     changes = leaders.changes(found)
     wanted = [each for each in changes if term in {None, each.term}]
     if not wanted:

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import click
 
-from raftctl.output.command_session import CommandSession
-from raftctl.parsing.options import Command, pass_session
+from raftctl.output.command_connection import CommandConnection
+from raftctl.parsing.options import Command, pass_connection
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.plain_files import replace_file
 from raftd.ha.cluster import node_calls
@@ -24,24 +24,24 @@ raftctl metrics --file /var/lib/prometheus/node-exporter/raftd.prom
     type=click.Path(dir_okay=False, readable=False, path_type=Path),
     help="Write the metrics to this file atomically, and make it world-readable.",
 )
-@pass_session
-def metrics(session: CommandSession, file: Path | None) -> None:
+@pass_connection
+def metrics(connection: CommandConnection, file: Path | None) -> None:
     """Print this node's metrics in the Prometheus text format.
 
     These are the same metrics as at /metrics, but they do not require an HTTP port. Use --file to
     export them through node_exporter's textfile collector. The exit status is 0 if the node
     responds, even without a quorum.
     """
-    if session.json:
+    if connection.json:
         if file is not None:
             raise click.UsageError("--file writes the Prometheus text format: omit -o json.")
-        session.printer.json({"metrics": session.do(node_calls.metrics()).metrics})
+        connection.printer.json({"metrics": connection.do(node_calls.metrics()).metrics})
         return
     from raftd.exposition import as_text  # noqa: PLC0415 - prometheus_client would slow down the help
 
-    text = as_text(session.do(node_calls.metrics()).metrics)
+    text = as_text(connection.do(node_calls.metrics()).metrics)
     if file is None:
-        session.printer.raw(text)
+        connection.printer.raw(text)
         return
     try:
         if file.is_symlink() or (file.exists() and not file.is_file()):

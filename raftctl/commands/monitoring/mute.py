@@ -9,10 +9,10 @@ from typing import Any
 import click
 
 from raftctl.output import table
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing import suggestions, ttl
 from raftctl.parsing.completion import complete_mutes, complete_subjects
-from raftctl.parsing.options import Command, pass_session
+from raftctl.parsing.options import Command, pass_connection
 from raftd.client import calls
 from raftd.client.values import Delete
 from raftd.findings import Finding
@@ -52,9 +52,9 @@ def _complete_codes(_ctx: click.Context, _argument: click.Parameter, start: str)
     shell_complete=ttl.complete,
     help="Let the mute expire TIME from now (default: never).",
 )
-@pass_session
+@pass_connection
 def mute(
-    session: CommandSession, code: str | None, subject: str | None, seconds: int | None
+    connection: CommandConnection, code: str | None, subject: str | None, seconds: int | None
 ) -> None:
     """Accept a warning, or list the mutes.
 
@@ -71,30 +71,32 @@ def mute(
     if code is None:
         if seconds:
             raise click.UsageError("--for requires a CODE.")
-        _list(session)
+        _list(connection)
         return
     _check(code, subject)
     if code not in MUTABLE:
         message = f"{code} is too serious to be muted: run `raftctl doctor` for a suggested fix"
         raise Failure(message, ExitCode.REFUSED)
-    status, now_ms = _status(session)
-    new = Mute(code, _resolve(session, code, subject), now_ms + seconds * 1000 if seconds else 0)
+    status, now_ms = _status(connection)
+    new = Mute(code, _resolve(connection, code, subject), now_ms + seconds * 1000 if seconds else 0)
     name, value = encode(new)
-    if changed := _prune(session, now_ms).get(name) != value:
-        session.do(calls.put(MUTES + name, value, None))
+    if changed := _prune(connection, now_ms).get(name) != value:
+        connection.do(calls.put(MUTES + name, value, None))
     message = f"{code} is {'now' if changed else 'already'} muted for {subject or 'all subjects'}"
     if any(_dangers(new, status)):
         message += " except for its dangerous causes"
     message += f" until {formats.moment(new.until_ms)}" if seconds else ""
     notes = list(_notes(new, status))
-    _print(session, _fields(new, status) | {"changed": changed, "warnings": notes}, message, *notes)
+    _print(
+        connection, _fields(new, status) | {"changed": changed, "warnings": notes}, message, *notes
+    )
 
 
 @click.command(cls=Command, examples="raftctl unmute disk-low node2")
 @click.argument("code", shell_complete=complete_mutes)
 @click.argument("subject", required=False, shell_complete=complete_mutes)
-@pass_session
-def unmute(session: CommandSession, code: str, subject: str | None) -> None:
+@pass_connection
+def unmute(connection: CommandConnection, code: str, subject: str | None) -> None:
     """Report a muted warning again.
 
     Without SUBJECT, the command removes all mutes of CODE.
@@ -103,7 +105,7 @@ def unmute(session: CommandSession, code: str, subject: str | None) -> None:
     CODE is muted for all subjects.
     """
     _check(code, subject)
-    records, bare = _prune(session, _status(session)[1]), _resolve(session, code, subject)
+    records, bare = _prune(connection, _status(connection)[1]), _resolve(connection, code, subject)
     names = [name for name in records if name.partition("/")[0] == code]
     if subject:
         if code in decode_all(records):
@@ -111,9 +113,9 @@ def unmute(session: CommandSession, code: str, subject: str | None) -> None:
             raise Failure(message, ExitCode.REFUSED)
         names = [name for name in names if name.removeprefix(f"{code}/{bare}") in {"", ".service"}]
     for name in names:
-        session.do(calls.delete(MUTES + name, prefix=False))
+        connection.do(calls.delete(MUTES + name, prefix=False))
     message = f"{code} is {'no longer' if names else 'not'} muted for {subject or 'any subject'}"
-    _print(session, {"code": code, "subject": bare or None, "changed": bool(names)}, message)
+    _print(connection, {"code": code, "subject": bare or None, "changed": bool(names)}, message)
 
 
 def _check(code: str, subject: str | None) -> None:
@@ -124,26 +126,26 @@ def _check(code: str, subject: str | None) -> None:
         raise click.UsageError("SUBJECT must be a name that `raftctl doctor` shows.")
 
 
-def _resolve(session: CommandSession, code: str, subject: str | None) -> str:
+def _resolve(connection: CommandConnection, code: str, subject: str | None) -> str:
     """Return the subject as it is stored. A floating address stands for its set."""
     is_unit = CODES[code].subject is Subject.UNIT
     if subject and (is_unit or survey.ip_in(subject)):
-        subject = survey.unit_named(session, subject)
+        subject = survey.unit_named(connection, subject)
     return (subject or "").removesuffix(".service")
 
 
-def _status(session: CommandSession) -> tuple[ClusterStatus, int]:
+def _status(connection: CommandConnection) -> tuple[ClusterStatus, int]:
     """Return the cluster's status, and the time on which its members agree."""
-    status = session.do(node_calls.status())
+    status = connection.do(node_calls.status())
     return status, agreed_ms(status, time.time_ns() // 1_000_000)
 
 
-def _prune(session: CommandSession, now_ms: int) -> dict[str, str]:
+def _prune(connection: CommandConnection, now_ms: int) -> dict[str, str]:
     """Delete the expired mutes unless they were just renewed, and return the other records."""
-    records = below(session, MUTES)
+    records = below(connection, MUTES)
     for name, each in decode_all(records).items():
         if each.has_expired(now_ms):
-            conditional.write_if_value(session, records.pop(name), Delete(MUTES + name))
+            conditional.write_if_value(connection, records.pop(name), Delete(MUTES + name))
     return records
 
 
@@ -190,10 +192,10 @@ def _notes(mute: Mute, status: ClusterStatus) -> Iterator[str]:
         yield f"a mute does not enable failover: if each host has its own data, run {accept}"
 
 
-def _list(session: CommandSession) -> None:
-    printer, (status, now_ms) = session.printer, _status(session)
-    found = [e for e in decode_all(below(session, MUTES)).values() if not e.has_expired(now_ms)]
-    if session.json:
+def _list(connection: CommandConnection) -> None:
+    printer, (status, now_ms) = connection.printer, _status(connection)
+    found = [e for e in decode_all(below(connection, MUTES)).values() if not e.has_expired(now_ms)]
+    if connection.json:
         for each in found:
             printer.json(_fields(each, status))
         return
@@ -208,8 +210,8 @@ def _list(session: CommandSession) -> None:
     printer.lines(lines)
 
 
-def _print(session: CommandSession, fields: dict[str, Any], *lines: str) -> None:
-    if session.json:
-        session.printer.json(fields)
+def _print(connection: CommandConnection, fields: dict[str, Any], *lines: str) -> None:
+    if connection.json:
+        connection.printer.json(fields)
     else:
-        session.printer.lines(map(clean, lines))
+        connection.printer.lines(map(clean, lines))

@@ -13,8 +13,8 @@ import msgspec
 
 from raftctl.diagnosis import check
 from raftctl.output import status_view
-from raftctl.output.command_session import CommandSession
-from raftctl.parsing.options import Command, pass_session
+from raftctl.output.command_connection import CommandConnection
+from raftctl.parsing.options import Command, pass_connection
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
@@ -35,8 +35,8 @@ raftctl status -o json | jq -r '.must_not_stop[]'
     is_flag=True,
     help="Act as a monitoring plugin: print one line, and set the exit status.",
 )
-@pass_session
-def status(session: CommandSession, checks: bool) -> int:
+@pass_connection
+def status(connection: CommandConnection, checks: bool) -> int:
     """Show the health of the cluster and its members.
 
     \b
@@ -69,40 +69,40 @@ def status(session: CommandSession, checks: bool) -> int:
                  services and jobs
     """
     if checks:
-        return _check(session)
+        return _check(connection)
     now_ms = time.time_ns() // 1_000_000
-    cluster = session.do(node_calls.status())
-    printer = session.printer
-    if session.json:
+    cluster = connection.do(node_calls.status())
+    printer = connection.printer
+    if connection.json:
         from raftd.ha.reboot import turns  # noqa: PLC0415 - it reads the store
 
-        printer.json(msgspec.to_builtins(turns.with_warning(session, cluster, now_ms)))
+        printer.json(msgspec.to_builtins(turns.with_warning(connection, cluster, now_ms)))
     else:
         printer.lines(status_view.lines(cluster, printer.columns, printer.paint, now_ms))
-        if hints := _failback_hints(session, cluster):
+        if hints := _failback_hints(connection, cluster):
             printer.lines(["", *map(clean, hints)])
     return ExitCode.OK if cluster.writable else ExitCode.NO_QUORUM
 
 
-def _failback_hints(session: CommandSession, cluster: ClusterStatus) -> list[str]:
+def _failback_hints(connection: CommandConnection, cluster: ClusterStatus) -> list[str]:
     if not cluster.writable or not any(each.drained for each in cluster.members):
         return []
     from raftctl.diagnosis import failback  # noqa: PLC0415 - it reads the store
 
-    return failback.all_hints(session)
+    return failback.all_hints(connection)
 
 
-def _check(session: CommandSession) -> int:
+def _check(connection: CommandConnection) -> int:
     try:
-        cluster = session.do(node_calls.status())
+        cluster = connection.do(node_calls.status())
         state, message = check.evaluate(cluster)
-        if state is check.State.OK and (hints := _failback_hints(session, cluster)):
+        if state is check.State.OK and (hints := _failback_hints(connection, cluster)):
             more = f" (and {len(hints) - 1} more: see raftctl status)" if hints[1:] else ""
             message += f"; {hints[0]}{more}"
     except Failure as failure:
         state, message = check.of_failure(failure)
-    if session.json:
-        session.printer.json({"state": state.name.lower(), "reason": message})
+    if connection.json:
+        connection.printer.json({"state": state.name.lower(), "reason": message})
     else:
-        session.printer.lines([clean(f"RAFTD {state.name}: {message}")])
+        connection.printer.lines([clean(f"RAFTD {state.name}: {message}")])
     return state

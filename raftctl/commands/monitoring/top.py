@@ -11,8 +11,8 @@ import click
 import msgspec
 
 from raftctl.diagnosis.top.trends import Rates, Reading, between
-from raftctl.output.command_session import CommandSession
-from raftctl.parsing.options import Command, duration, pass_session
+from raftctl.output.command_connection import CommandConnection
+from raftctl.parsing.options import Command, duration, pass_connection
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import node_calls
 
@@ -38,8 +38,8 @@ def _interval(text: str) -> float:
 @click.option(
     "-n", "--count", type=click.IntRange(1, 10**9), metavar="N", help="Print N updates, then exit."
 )
-@pass_session
-def top(session: CommandSession, interval: float, count: int | None) -> None:
+@pass_connection
+def top(connection: CommandConnection, interval: float, count: int | None) -> None:
     """Show a live dashboard of the cluster.
 
     The dashboard shows members, load, latency, services and findings. Rates and latencies are
@@ -50,10 +50,10 @@ def top(session: CommandSession, interval: float, count: int | None) -> None:
     exit with status 0. Without a terminal, or with -o json, the command prints one update, unless
     you specify --count.
     """
-    printer, first = session.printer, _read(session)
-    frames = islice(_frames(session, first, interval), count or 1)
+    printer, first = connection.printer, _read(connection)
+    frames = islice(_frames(connection, first, interval), count or 1)
     with suppress(KeyboardInterrupt):
-        if session.json:
+        if connection.json:
             for reading, rates in frames:
                 units = [each._asdict() for each in reading.units()]
                 status = msgspec.to_builtins(reading.status)
@@ -63,30 +63,30 @@ def top(session: CommandSession, interval: float, count: int | None) -> None:
         from raftctl.diagnosis.top import display  # noqa: PLC0415 - help and completion do not need rich
 
         if printer.can_redraw and count is None:
-            display.live(printer, _readings(session, first), interval)
+            display.live(printer, _readings(connection, first), interval)
         else:
             display.printed(printer, frames)
 
 
-def _read(session: CommandSession) -> Reading:
-    return Reading(session.do(node_calls.metrics()))
+def _read(connection: CommandConnection) -> Reading:
+    return Reading(connection.do(node_calls.metrics()))
 
 
 def _frames(
-    session: CommandSession, old: Reading, interval: float
+    connection: CommandConnection, old: Reading, interval: float
 ) -> Iterator[tuple[Reading, Rates]]:
     while True:
         time.sleep(interval)
-        new = _read(session)
+        new = _read(connection)
         yield new, between(old, new)
         old = new
 
 
-def _readings(session: CommandSession, first: Reading) -> Iterator[Reading | Failure]:
+def _readings(connection: CommandConnection, first: Reading) -> Iterator[Reading | Failure]:
     yield first
     while True:
         try:
-            yield _read(session)
+            yield _read(connection)
         except Failure as failure:
-            session.close()
+            connection.close()
             yield failure

@@ -13,7 +13,7 @@ from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import snapshot_calls
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.cluster.snapshot_calls import Piece
 from raftd.storage import backup
 from raftd.storage.backup import Backup, InvalidBackup
@@ -35,10 +35,12 @@ def target(name: str) -> Path | None:
     return None
 
 
-def fetch(session: Session, path: Path | None, at: int | None, *, is_stale: bool = False) -> Backup:
+def fetch(
+    connection: NodeConnection, path: Path | None, at: int | None, *, is_stale: bool = False
+) -> Backup:
     """Save the latest snapshot, or the state after entry `at`, to a `target`. A failure leaves no
     file at `path`."""
-    replies = session.stream(snapshot_calls.fetch(at))
+    replies = connection.stream(snapshot_calls.fetch(at))
     about = _described(next(replies))
     if is_stale:
         about = about._replace(version=about.version + backup.STALE)

@@ -11,11 +11,11 @@ import click
 
 from raftctl.commands.store.kv_deleting import delete_prefix, protect_locks
 from raftctl.output import json_fields
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.output.listing import show
 from raftctl.parsing import arguments, ttl
 from raftctl.parsing.completion import complete_keys
-from raftctl.parsing.options import Group, exactly_one, pass_session
+from raftctl.parsing.options import Group, exactly_one, pass_connection
 from raftd.client import calls
 from raftd.client.values import Compare, Delete, Put, Txn, Written
 from raftd.ha.base import formats
@@ -113,9 +113,9 @@ def kv() -> None:
     help="Write only if LOCK is held with this fencing token.",
 )
 @_base64
-@pass_session
+@pass_connection
 def put(
-    session: CommandSession,
+    connection: CommandConnection,
     key: str,
     value: str | None,
     file: str | None,
@@ -139,23 +139,27 @@ def put(
     name = arguments.argument(key, "KEY", base64=base64)
     data = arguments.value(value, file, base64=base64)
     if lifetime is None:
-        written = _write(session, Put(name, data), held)
-        changed(session, written.revision, written.existed, _outcome(written))
+        written = _write(connection, Put(name, data), held)
+        changed(connection, written.revision, written.existed, _outcome(written))
     else:
-        _put_with_lease(session, name, data, held, lifetime)
+        _put_with_lease(connection, name, data, held, lifetime)
 
 
 def _put_with_lease(
-    session: CommandSession, key: bytes, value: bytes, held: tuple[str, int] | None, ttl_s: int
+    connection: CommandConnection,
+    key: bytes,
+    value: bytes,
+    held: tuple[str, int] | None,
+    ttl_s: int,
 ) -> None:
     """Write the key with a lease of its own, and print when it expires."""
-    lease = session.do(calls.grant(ttl_s))
+    lease = connection.do(calls.grant(ttl_s))
     try:
-        written = _write(session, Put(key, value, lease=lease.id), held)
+        written = _write(connection, Put(key, value, lease=lease.id), held)
     except Failure as error:
         if error.code != ExitCode.OUTCOME_UNKNOWN:
             with suppress(Failure):  # the lease then expires on its own
-                session.do(calls.revoke(lease.id))
+                connection.do(calls.revoke(lease.id))
         raise
     left_s = lease.until - time.clock_gettime(time.CLOCK_BOOTTIME)
     until_ms = int((time.time() + left_s) * 1000)
@@ -164,17 +168,17 @@ def _put_with_lease(
     if lease.ttl > ttl_s:
         words += f": the minimum TTL is {formats.duration(ttl_ms)}"
     expiry = {"lease": lease.id, "ttl_ms": ttl_ms, "until_ms": until_ms}
-    changed(session, written.revision, written.existed, _outcome(written), expiry, words)
+    changed(connection, written.revision, written.existed, _outcome(written), expiry, words)
 
 
-def _write(session: CommandSession, put: Put, held: tuple[str, int] | None) -> Written:
+def _write(connection: CommandConnection, put: Put, held: tuple[str, int] | None) -> Written:
     """Write the key. With `held`, use a transaction that checks the lock's token."""
     if held is None:
-        return session.do(calls.put(put.key, put.value, put.lease))
+        return connection.do(calls.put(put.key, put.value, put.lease))
     lock, token = held
     is_held = Compare(arguments.argument(lock, "LOCK", base64=False), held=token)
     is_new = Txn([Compare(put.key, absent=True)])
-    outcome = session.do(calls.txn(Txn([is_held], [is_new, put])))
+    outcome = connection.do(calls.txn(Txn([is_held], [is_new, put])))
     if not outcome.succeeded:
         message = f'nothing was changed: the lock "{lock}" is no longer held with token {token}'
         raise Failure(message, ExitCode.COMPARE_FAILED)
@@ -198,9 +202,14 @@ def _outcome(written: Written) -> str:
 @_stale
 @click.option("--raw", is_flag=True, help="Print the value unmodified, even on a terminal.")
 @_base64
-@pass_session
+@pass_connection
 def get(
-    session: CommandSession, key: str, revision: int | None, stale: bool, raw: bool, base64: bool
+    connection: CommandConnection,
+    key: str,
+    revision: int | None,
+    stale: bool,
+    raw: bool,
+    base64: bool,
 ) -> None:
     """Print the value of KEY.
 
@@ -212,13 +221,13 @@ def get(
     if the history no longer includes the requested revision.
     """
     name = arguments.argument(key, "KEY", base64=base64)
-    item = session.do(calls.get(name, revision, stale=stale))
+    item = connection.do(calls.get(name, revision, stale=stale))
     if item is None:
         shown = cut(readable(name), 60, "...")
         message = f'key "{shown}" does not exist: run `raftctl kv range` to list keys'
         raise Failure(message, ExitCode.NOT_FOUND)
-    printer = session.printer
-    if session.json:
+    printer = connection.printer
+    if connection.json:
         printer.json(json_fields.item_json(item, base64=base64))
     elif base64:
         printer.lines([calls.wire(item.value)])
@@ -238,8 +247,10 @@ def get(
 @click.option("--prefix", is_flag=True, help="Delete all keys that start with KEY.")
 @force_option
 @_base64
-@pass_session
-def delete(session: CommandSession, key: str, prefix: bool, force: bool, base64: bool) -> None:
+@pass_connection
+def delete(
+    connection: CommandConnection, key: str, prefix: bool, force: bool, base64: bool
+) -> None:
     """Delete KEY, or all keys with a prefix.
 
     It is not an error if the key does not exist. To preview which keys --prefix would delete, run
@@ -253,25 +264,25 @@ def delete(session: CommandSession, key: str, prefix: bool, force: bool, base64:
     """
     name = arguments.argument(key, "KEY", base64=base64)
     if prefix:
-        _delete_all(session, name, force=force)
+        _delete_all(connection, name, force=force)
         return
     if not force:
-        protect_locks(session, [Delete(name)])
-    result = session.do(calls.delete(name, prefix=False))
+        protect_locks(connection, [Delete(name)])
+    result = connection.do(calls.delete(name, prefix=False))
     existed = result.deleted > 0
-    changed(session, result.revision, existed, "deleted" if existed else "did not exist")
+    changed(connection, result.revision, existed, "deleted" if existed else "did not exist")
 
 
-def _delete_all(session: CommandSession, prefix: bytes, *, force: bool) -> None:
+def _delete_all(connection: CommandConnection, prefix: bytes, *, force: bool) -> None:
     if not prefix:
         raise click.UsageError("An empty KEY with --prefix would remove all keys.")
-    steps = delete_prefix(session, prefix, force=force)
+    steps = delete_prefix(connection, prefix, force=force)
     deleted, revision = steps.deleted, steps.revision
-    if session.json:
-        session.printer.json({"revision": revision, "deleted": deleted})
+    if connection.json:
+        connection.printer.json({"revision": revision, "deleted": deleted})
     else:
         count = "1 key" if deleted == 1 else f"{deleted} keys"
-        session.printer.lines([f"revision {revision} ({count} deleted)"])
+        connection.printer.lines([f"revision {revision} ({count} deleted)"])
 
 
 @kv.command(
@@ -288,9 +299,9 @@ def _delete_all(session: CommandSession, prefix: bytes, *, force: bool) -> None:
 @_revision
 @_stale
 @_base64
-@pass_session
+@pass_connection
 def range_(
-    session: CommandSession,
+    connection: CommandConnection,
     prefix: str,
     limit: int | None,
     keys_only: bool,
@@ -307,12 +318,12 @@ def range_(
     More than 1000 keys are read in several requests, all at the same revision.
     """
     start = arguments.argument(prefix, "PREFIX", base64=base64)
-    found = keys.item_pages(session, start, limit=limit, revision=revision, stale=stale)
-    show(session, found, keys_only=keys_only, base64=base64)
+    found = keys.item_pages(connection, start, limit=limit, revision=revision, stale=stale)
+    show(connection, found, keys_only=keys_only, base64=base64)
 
 
 def changed(
-    session: CommandSession,
+    connection: CommandConnection,
     revision: int,
     existed: bool,
     outcome: str,
@@ -320,7 +331,7 @@ def changed(
     words: str = "",
 ) -> None:
     """Print the result of a write. `more` is added to the JSON, and `words` to the text."""
-    if session.json:
-        session.printer.json({"revision": revision, "existed": existed, **more})
+    if connection.json:
+        connection.printer.json({"revision": revision, "existed": existed, **more})
     else:
-        session.printer.lines([f"revision {revision} ({outcome}){words}"])
+        connection.printer.lines([f"revision {revision} ({outcome}){words}"])

@@ -6,10 +6,10 @@ import click
 
 from raftctl.commands.store.kv import changed, force_option
 from raftctl.commands.store.kv_deleting import protect_locks
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing import arguments
 from raftctl.parsing.completion import complete_keys
-from raftctl.parsing.options import Command, exactly_one, pass_session
+from raftctl.parsing.options import Command, exactly_one, pass_connection
 from raftd.client import calls
 from raftd.client.values import Compare, Delete, Get, Item, Put, Txn
 from raftd.ha.base.exit_codes import ExitCode
@@ -39,9 +39,9 @@ from raftd.ha.base.text import cut, readable
 @force_option
 @click.option("--file", type=click.Path(), help="Read the value from this file.")
 @click.option("--base64", is_flag=True, help="Read and print keys and values as base64.")
-@pass_session
+@pass_connection
 def cas(
-    session: CommandSession,
+    connection: CommandConnection,
     key: str,
     value: str | None,
     expect: str | None,
@@ -66,15 +66,15 @@ def cas(
         compare = Compare(name, value=arguments.argument(expect, "--expect", base64=base64))
     change = Delete(name) if delete else Put(name, arguments.value(value, file, base64=base64))
     if not force:
-        protect_locks(session, [change])
-    outcome = session.do(calls.txn(Txn([compare], [change], [Get(name)])))
+        protect_locks(connection, [change])
+    outcome = connection.do(calls.txn(Txn([compare], [change], [Get(name)])))
     if not outcome.succeeded:
         raise Failure(_not_as_expected(outcome.results[0].item), ExitCode.COMPARE_FAILED)
     existed = expect is not None or bool(expect_revision)
     if delete:
-        changed(session, outcome.revision, existed, "deleted" if existed else "did not exist")
+        changed(connection, outcome.revision, existed, "deleted" if existed else "did not exist")
     else:
-        changed(session, outcome.revision, existed, "replaced" if existed else "new")
+        changed(connection, outcome.revision, existed, "replaced" if existed else "new")
 
 
 def _not_as_expected(found: Item | None) -> str:

@@ -10,19 +10,19 @@ from raftd.client.values import Operation
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster.call_errors import as_failure
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 
 _STEP = 10_000
 """The maximum number of keys that one request deletes."""
 
 
-def delete_prefix(session: Session, prefix: bytes, *, force: bool) -> Steps:
+def delete_prefix(connection: NodeConnection, prefix: bytes, *, force: bool) -> Steps:
     """Delete the keys that begin with `prefix`, and return the finished steps. Raises Failure."""
     steps = Steps(prefix, _STEP, force=force)
     while (call := steps.next_call()) is not None:
         try:
             with as_failure():
-                steps.take(session.do(call))
+                steps.take(connection.do(call))
         except Failure as failure:
             if steps.deleted:
                 raise Failure(steps.stopped_by(failure), ExitCode.OUTCOME_UNKNOWN) from failure
@@ -31,7 +31,7 @@ def delete_prefix(session: Session, prefix: bytes, *, force: bool) -> Steps:
     return steps
 
 
-def protect_locks(session: Session, operations: Iterable[Operation]) -> None:
+def protect_locks(connection: NodeConnection, operations: Iterable[Operation]) -> None:
     """Raise Failure if one of the operations would break a lock."""
     for call in lock_keys.checks(operations):
-        session.do(call)
+        connection.do(call)

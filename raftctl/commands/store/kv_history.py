@@ -9,12 +9,12 @@ from typing import Any
 import click
 
 from raftctl.output import json_fields, table
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.output.printer import Printer
 from raftctl.output.table import Cell, Column
 from raftctl.parsing import arguments
 from raftctl.parsing.completion import complete_keys
-from raftctl.parsing.options import Command, pass_session
+from raftctl.parsing.options import Command, pass_connection
 from raftd.client import calls
 from raftd.client.values import Compare, Event, Item, Put, Text, Txn
 from raftd.ha.base import formats
@@ -56,9 +56,14 @@ _HEADS = (
     help="Show the last N changes (default: 20).",
 )
 @click.option("--base64", is_flag=True, help="Read and print keys and values as base64.")
-@pass_session
+@pass_connection
 def history(
-    session: CommandSession, key: str, prefix: bool, patch: bool, count: int | None, base64: bool
+    connection: CommandConnection,
+    key: str,
+    prefix: bool,
+    patch: bool,
+    count: int | None,
+    base64: bool,
 ) -> None:
     """Show the change history of KEY, newest first.
 
@@ -73,18 +78,18 @@ def history(
     prefix = prefix or name.endswith(b"/")
     limit = _DEFAULT_COUNT if count is None else count
     shown = 0
-    for events in keys.event_pages(session, name, prefix=prefix, limit=limit):
-        before = [_replaced(session, event) if patch else None for event in events]
-        if session.json:
+    for events in keys.event_pages(connection, name, prefix=prefix, limit=limit):
+        before = [_replaced(connection, event) if patch else None for event in events]
+        if connection.json:
             for event, item in zip(events, before, strict=True):
-                session.printer.json(_as_json(event, item, patch=patch, base64=base64))
+                connection.printer.json(_as_json(event, item, patch=patch, base64=base64))
         else:
-            lines = _table(session.printer, events, values=not patch, base64=base64)
-            session.printer.lines(lines[:1] if not shown else ())
+            lines = _table(connection.printer, events, values=not patch, base64=base64)
+            connection.printer.lines(lines[:1] if not shown else ())
             for event, item, line in zip(events, before, lines[1:], strict=True):
-                session.printer.lines([line])
+                connection.printer.lines([line])
                 if patch:
-                    session.printer.lines(_differences(session.printer, event, item))
+                    connection.printer.lines(_differences(connection.printer, event, item))
         shown += len(events)
     if not shown and not prefix and count != 0:
         raise Failure(f'no change of the key "{readable(name)}" is recorded', ExitCode.NOT_FOUND)
@@ -104,8 +109,8 @@ def history(
     help="Restore the value that KEY had as of this revision.",
 )
 @click.option("--base64", is_flag=True, help="Read KEY as base64.")
-@pass_session
-def revert(session: CommandSession, key: str, revision: int, base64: bool) -> None:
+@pass_connection
+def revert(connection: CommandConnection, key: str, revision: int, base64: bool) -> None:
     """Restore an earlier value of KEY.
 
     The value is written as a new change, so the history is preserved. The command changes nothing
@@ -113,22 +118,22 @@ def revert(session: CommandSession, key: str, revision: int, base64: bool) -> No
     exist as of REVISION.
     """
     name = arguments.argument(key, "KEY", base64=base64)
-    old = _find(session, name, revision)
+    old = _find(connection, name, revision)
     if old is None:
         raise Failure(f"the key did not exist after revision {revision}", ExitCode.NOT_FOUND)
-    found = _find(session, name)
+    found = _find(connection, name)
     if found is not None and found.value == old.value:
-        _reverted(session, found.modified, changed=False)
+        _reverted(connection, found.modified, changed=False)
         return
     unchanged = Compare(name, modified=0 if found is None else found.modified)
-    outcome = session.do(calls.txn(Txn([unchanged], [Put(name, old.value)])))
+    outcome = connection.do(calls.txn(Txn([unchanged], [Put(name, old.value)])))
     if not outcome.succeeded:
         raise Failure(
             "compare failed, nothing was changed: the key was modified concurrently; check"
             " `raftctl kv history` before you try again",
             ExitCode.COMPARE_FAILED,
         )
-    _reverted(session, outcome.revision, changed=True)
+    _reverted(connection, outcome.revision, changed=True)
 
 
 @click.command(
@@ -139,8 +144,8 @@ def revert(session: CommandSession, key: str, revision: int, base64: bool) -> No
     """,
 )
 @click.argument("revision", required=False, type=click.IntRange(1, 2**63 - 1))
-@pass_session
-def trim(session: CommandSession, revision: int | None) -> None:
+@pass_connection
+def trim(connection: CommandConnection, revision: int | None) -> None:
     """Erase the history of all keys, up to REVISION or up to now.
 
     Use this command after you have deleted or replaced a secret. Earlier values can then no longer
@@ -151,38 +156,38 @@ def trim(session: CommandSession, revision: int | None) -> None:
     does a backup with --newest, until the node takes a snapshot. The command requires root. If it
     is interrupted, run it again.
     """
-    step_timeout_ms = session.timeout_ms
+    step_timeout_ms = connection.timeout_ms
     if revision is None:
-        revision = session.do(calls.keys("raftd/", limit=1)).revision
-        session.close()  # The next connection has the longer timeout.
-    session.timeout = session.timeout or _TRIM_TIMEOUT_S
-    session.do(keys.trim(revision, step_timeout_ms))
-    if session.json:
-        session.printer.json({"trimmed": revision})
+        revision = connection.do(calls.keys("raftd/", limit=1)).revision
+        connection.close()  # The next connection has the longer timeout.
+    connection.timeout = connection.timeout or _TRIM_TIMEOUT_S
+    connection.do(keys.trim(revision, step_timeout_ms))
+    if connection.json:
+        connection.printer.json({"trimmed": revision})
     else:
-        session.printer.lines([f"erased the history up to revision {revision}"])
+        connection.printer.lines([f"erased the history up to revision {revision}"])
 
 
-def _reverted(session: CommandSession, revision: int, *, changed: bool) -> None:
-    if session.json:
-        session.printer.json({"revision": revision, "changed": changed})
+def _reverted(connection: CommandConnection, revision: int, *, changed: bool) -> None:
+    if connection.json:
+        connection.printer.json({"revision": revision, "changed": changed})
     else:
         outcome = "reverted" if changed else "has this value already"
-        session.printer.lines([f"revision {revision} ({outcome})"])
+        connection.printer.lines([f"revision {revision} ({outcome})"])
 
 
-def _find(session: CommandSession, key: Text, revision: int | None = None) -> Item | None:
+def _find(connection: CommandConnection, key: Text, revision: int | None = None) -> Item | None:
     """Return the current item, or the item as of `revision`. Return None if it does not exist."""
-    items = session.do(calls.keys(key, limit=1, revision=revision)).items
+    items = connection.do(calls.keys(key, limit=1, revision=revision)).items
     return items[0] if items and items[0].key == calls.text(key) else None
 
 
-def _replaced(session: CommandSession, event: Event) -> Item | None:
+def _replaced(connection: CommandConnection, event: Event) -> Item | None:
     """Return the item that `event` replaced, or None if there was none or it has been trimmed."""
     if event.version == 1:
         return None
     try:
-        return _find(session, event.key, event.revision - 1)
+        return _find(connection, event.key, event.revision - 1)
     except Failure as failure:
         if failure.code is ExitCode.NOT_FOUND:  # the earlier history has been trimmed
             return None

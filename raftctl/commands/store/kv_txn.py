@@ -12,11 +12,11 @@ import click
 from raftctl.commands.store.kv import force_option
 from raftctl.commands.store.kv_deleting import protect_locks
 from raftctl.output import json_fields
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.output.listing import show
 from raftctl.parsing import arguments, txn_file
 from raftctl.parsing.completion import complete_keys
-from raftctl.parsing.options import Command, pass_session
+from raftctl.parsing.options import Command, pass_connection
 from raftd.client import calls
 from raftd.client.values import Compare, Delete, Get, Item, Operation, Outcome, Put, Txn
 from raftd.ha.base.exit_codes import ExitCode
@@ -75,9 +75,9 @@ def _keys(flag: str, text: str, metavar: str = "KEY") -> Callable[[Any], Any]:
 @_keys("--else-delete", "Delete KEY if a comparison is false.")
 @force_option
 @click.option("--base64", is_flag=True, help="Read and print keys and values as base64.")
-@pass_session
+@pass_connection
 def txn(
-    session: CommandSession, /, file: str | None, force: bool, base64: bool, **given: Any
+    connection: CommandConnection, /, file: str | None, force: bool, base64: bool, **given: Any
 ) -> None:
     """Compare, write and read keys in one atomic transaction.
 
@@ -99,13 +99,13 @@ def txn(
     with as_failure():
         call = calls.txn(transaction)
     if not force:
-        protect_locks(session, [transaction])
+        protect_locks(connection, [transaction])
     # A missing response has the same exit status for all transactions, even if they only read.
-    answer = session.do(replace(call, changes=True))
-    if session.json:
-        session.printer.json(_as_json(answer, base64=base64))
+    answer = connection.do(replace(call, changes=True))
+    if connection.json:
+        connection.printer.json(_as_json(answer, base64=base64))
     else:
-        _show(session, answer, base64=base64)
+        _show(connection, answer, base64=base64)
     if lost := answer.results_lost:
         what = "the transaction" if answer.succeeded else "compare failed and the else branch"
         raise Failure(
@@ -186,11 +186,11 @@ def _describe(compare: Compare) -> str:
     return f"the {name} of {key} is not {sign}{numbers[name]}"
 
 
-def _show(session: CommandSession, answer: Outcome, *, base64: bool) -> None:
+def _show(connection: CommandConnection, answer: Outcome, *, base64: bool) -> None:
     """Print the revision of the transaction and the keys that it read."""
-    session.printer.lines([f"revision {answer.revision}"])
+    connection.printer.lines([f"revision {answer.revision}"])
     items = list(_items(answer))
-    show(session, [items] if items else [], base64=base64)
+    show(connection, [items] if items else [], base64=base64)
 
 
 def _items(answer: Outcome) -> Iterable[Item]:

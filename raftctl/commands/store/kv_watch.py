@@ -10,10 +10,10 @@ from typing import Any
 import click
 
 from raftctl.output import json_fields, log_end
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing import arguments
 from raftctl.parsing.completion import complete_keys
-from raftctl.parsing.options import Command, pass_session
+from raftctl.parsing.options import Command, pass_connection
 from raftd.client import calls, errors
 from raftd.client.blocking import BlockingNetwork
 from raftd.client.pool import Pool
@@ -48,9 +48,9 @@ from raftd.ha.cluster import call_errors, discovery, log_calls
     help="Start at this revision instead of the next change.",
 )
 @click.option("--base64", is_flag=True, help="Read and print keys and values as base64.")
-@pass_session
+@pass_connection
 def watch(
-    session: CommandSession,
+    connection: CommandConnection,
     key: str,
     command: tuple[str, ...],
     prefix: bool,
@@ -74,14 +74,14 @@ def watch(
     """
     name = arguments.argument(key, "KEY", base64=base64)
     after = None if first is None else first - 1
-    path = discovery.find(session.node, session.socket)
+    path = discovery.find(connection.node, connection.socket)
     position = Position(name, prefix=prefix or name.endswith(b"/"), after=after, current=False)
-    changes = AsyncWatch(Pool(BlockingNetwork(), path, None, session.seconds), position, None)
+    changes = AsyncWatch(Pool(BlockingNetwork(), path, None, connection.seconds), position, None)
     changes.on_outage = lambda error: click.echo(
         f"raftctl: waiting for the node: {clean(str(error))}", err=True
     )
     try:
-        _warn_if_ahead(session, first)
+        _warn_if_ahead(connection, first)
         for change in Watch(changes):
             events = change.events
             if change.resync:
@@ -90,12 +90,12 @@ def watch(
             for event in events:
                 if command:
                     _run(command, change, event)
-                elif session.json:
-                    session.printer.json(_as_json(change, event, base64=base64))
+                elif connection.json:
+                    connection.printer.json(_as_json(change, event, base64=base64))
                 else:
-                    session.printer.lines([_line(change, event, base64=base64)])
+                    connection.printer.lines([_line(change, event, base64=base64)])
             if not command:
-                session.printer.flush()
+                connection.printer.flush()
     except KeyboardInterrupt:
         return  # the normal way to stop a watch
     except errors.NoAnswer as error:
@@ -104,12 +104,12 @@ def watch(
         raise Failure(str(error)) from error
 
 
-def _warn_if_ahead(session: CommandSession, first: int | None) -> None:
+def _warn_if_ahead(connection: CommandConnection, first: int | None) -> None:
     """Warn if the revision `first` is in the future. The watch itself reports any failure."""
     if first is None:
         return
-    with suppress(Failure), closing(session):
-        log_end.warn_if_beyond(session.do(log_calls.info()), first)
+    with suppress(Failure), closing(connection):
+        log_end.warn_if_beyond(connection.do(log_calls.info()), first)
 
 
 def _warn_of_gap(change: Change, *, is_node_new: bool) -> None:

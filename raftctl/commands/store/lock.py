@@ -10,10 +10,10 @@ from pathlib import Path
 import click
 
 from raftctl.commands.store.lock_child import run_locked
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing import ttl
 from raftctl.parsing.completion import complete_files, complete_locks
-from raftctl.parsing.options import WrapperCommand, pass_session
+from raftctl.parsing.options import WrapperCommand, pass_connection
 from raftd.client.blocking import BlockingNetwork, run
 from raftd.client.calls import LockRequest
 from raftd.client.locks import AsyncLock
@@ -62,9 +62,13 @@ Put sudo before raftctl, not in COMMAND: only root can stop root's processes."""
     shell_complete=ttl.complete,
     help="Wait at most this long for the lock, such as 30s. Use 0 to fail immediately.",
 )
-@pass_session
+@pass_connection
 def lock(
-    session: CommandSession, name: str, command: tuple[str, ...], holders: int, wait: int | None
+    connection: CommandConnection,
+    name: str,
+    command: tuple[str, ...],
+    holders: int,
+    wait: int | None,
 ) -> int:
     """Run COMMAND while holding the distributed lock NAME.
 
@@ -81,7 +85,10 @@ def lock(
     if not name:
         raise click.UsageError("NAME is empty.")
     pool = Pool(
-        BlockingNetwork(), discovery.find(session.node, session.socket), None, session.seconds
+        BlockingNetwork(),
+        discovery.find(connection.node, connection.socket),
+        None,
+        connection.seconds,
     )
     process = f"{os.getpid()} {Path(command[0]).name}"
     try:

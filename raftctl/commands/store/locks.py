@@ -8,11 +8,11 @@ import click
 import msgspec
 
 from raftctl.output import json_fields, table
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.output.table import Cell, Column
 from raftctl.parsing import arguments
 from raftctl.parsing.completion import complete_locks
-from raftctl.parsing.options import Group, pass_session
+from raftctl.parsing.options import Group, pass_connection
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -49,10 +49,10 @@ def locks(ctx: click.Context) -> None:
     """
     if ctx.invoked_subcommand is not None:
         return
-    session = ctx.ensure_object(CommandSession)
-    claims = sorted(session.do(lease_calls.claims()), key=lambda each: each.lock)
-    printer = session.printer
-    if session.json:
+    connection = ctx.ensure_object(CommandConnection)
+    claims = sorted(connection.do(lease_calls.claims()), key=lambda each: each.lock)
+    printer = connection.printer
+    if connection.json:
         for each in claims:
             printer.json(_as_json(each))
         return
@@ -67,24 +67,24 @@ def locks(ctx: click.Context) -> None:
 @locks.command(examples="raftctl locks check backup 42 || exit")
 @click.argument("name", shell_complete=complete_locks)
 @click.argument("token", type=click.IntRange(min=1))
-@pass_session
-def check(session: CommandSession, name: str, token: int) -> None:
+@pass_connection
+def check(connection: CommandConnection, name: str, token: int) -> None:
     """Check that the lock NAME is still held with TOKEN.
 
     Exits with status 8 if the lock is held with another token, and with status 5 if it is not held.
     The result can be outdated as soon as it is printed. To write a key only while the lock is held,
     use `raftctl kv put --held`.
     """
-    holders = _holders(session, name)
+    holders = _holders(connection, name)
     holder = next((each for each in holders if each.token == token), holders[0])
     who = formats.who(holder.uid, holder.node, holder.client)
     if holder.token != token:
         message = f'{who} holds the lock "{name}" with token {holder.token}'
         raise Failure(message, ExitCode.COMPARE_FAILED)
-    if session.json:
-        session.printer.json(_as_json(holder))
+    if connection.json:
+        connection.printer.json(_as_json(holder))
     else:
-        session.printer.lines([f"held by {who}"])
+        connection.printer.lines([f"held by {who}"])
 
 
 @locks.command("break", examples="raftctl locks break backup --reason 'it hangs'")
@@ -96,8 +96,8 @@ def check(session: CommandSession, name: str, token: int) -> None:
     metavar="N",
     help="Break the lock only if it is held with this token.",
 )
-@pass_session
-def break_(session: CommandSession, name: str, reason: str, token: int | None) -> None:
+@pass_connection
+def break_(connection: CommandConnection, name: str, reason: str, token: int | None) -> None:
     """Force the holder of the lock NAME to release it.
 
     If the holder is `raftctl lock`, it stops its command, and releases the lock when the command
@@ -107,22 +107,22 @@ def break_(session: CommandSession, name: str, reason: str, token: int | None) -
     If the lock has several holders (lock --max), all of them must release it, unless you select one
     with --token.
     """
-    holders = [each for each in _holders(session, name) if token in {None, each.token}]
+    holders = [each for each in _holders(connection, name) if token in {None, each.token}]
     if not holders:
         message = f'the lock "{name}" is not held with token {token}'
         raise Failure(message, ExitCode.COMPARE_FAILED)
     for holder in holders:
-        session.do(lease_calls.close(holder.lease, reason))
-        if session.json:
-            session.printer.json(_as_json(msgspec.structs.replace(holder, closed=reason)))
+        connection.do(lease_calls.close(holder.lease, reason))
+        if connection.json:
+            connection.printer.json(_as_json(msgspec.structs.replace(holder, closed=reason)))
         else:
             who = formats.who(holder.uid, holder.node, holder.client)
-            session.printer.lines([f"{who} must release the lock within 16 s"])
+            connection.printer.lines([f"{who} must release the lock within 16 s"])
 
 
-def _holders(session: CommandSession, name: str) -> list[Claim]:
+def _holders(connection: CommandConnection, name: str) -> list[Claim]:
     """Return the claims that hold the lock. Raises Failure if it is not held."""
-    claims = session.do(lease_calls.claims(arguments.argument(name, "NAME", base64=False)))
+    claims = connection.do(lease_calls.claims(arguments.argument(name, "NAME", base64=False)))
     if not claims:
         message = f'the lock "{name}" is not held: run `raftctl locks` to list all locks'
         raise Failure(message, ExitCode.NOT_FOUND)

@@ -11,11 +11,11 @@ import msgspec
 
 from raftctl.commands.store.log_verify import verify
 from raftctl.output import log_end, log_view
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.output.live_log import LiveLog
 from raftctl.output.log_view import EntryLines
 from raftctl.output.printer import Printer
-from raftctl.parsing.options import Group, pass_session
+from raftctl.parsing.options import Group, pass_connection
 from raftd.client.calls import wire
 from raftd.errors import NoSuchEntry
 from raftd.ha.base.exit_codes import ExitCode
@@ -62,9 +62,13 @@ def log() -> None:
     help="Start at INDEX. Without -n, show all entries from there.",
 )
 @click.option("--all", "everything", is_flag=True, help="Include entries of kind check.")
-@pass_session
+@pass_connection
 def tail(
-    session: CommandSession, lines: int | None, follow: bool, first: int | None, everything: bool
+    connection: CommandConnection,
+    lines: int | None,
+    follow: bool,
+    first: int | None,
+    everything: bool,
 ) -> int:
     """Show the most recent log entries, oldest first.
 
@@ -82,13 +86,13 @@ def tail(
     if follow and first is not None and lines is not None:
         raise click.UsageError("-f shows all entries from INDEX on: omit -n or --from.")
     hidden = set() if everything else _HIDDEN
-    sink = _sink(session, redraw=follow)
+    sink = _sink(connection, redraw=follow)
     if not follow:
-        for entries in _pages(session, lines, first, hidden):
+        for entries in _pages(connection, lines, first, hidden):
             sink.show(entries)
         return ExitCode.OK
     with suppress(KeyboardInterrupt):  # the normal way to stop following
-        _follow(session, sink, lines, first, hidden)
+        _follow(connection, sink, lines, first, hidden)
     return ExitCode.OK
 
 
@@ -97,18 +101,18 @@ def tail(
 @click.option(
     "--full", is_flag=True, help=f"Show the whole payload, not only the first {_SHOWN_BYTES} bytes."
 )
-@pass_session
-def show(session: CommandSession, index: int, full: bool) -> None:
+@pass_connection
+def show(connection: CommandConnection, index: int, full: bool) -> None:
     """Show the details of one log entry.
 
     Prints all fields of the entry, and its payload as text or as a hex dump. Exits with status 5 if
     the entry is not, or no longer, in this node's log.
     """
-    found = session.do(log_calls.entry(index))
+    found = connection.do(log_calls.entry(index))
     entry = found.entry
     payload = found.payload
-    printer = session.printer
-    if session.json:
+    printer = connection.printer
+    if connection.json:
         printer.json(msgspec.structs.asdict(entry) | {"payload_base64": wire(payload)})
         return
     printer.lines(log_view.entry_at_length(entry, payload, printer.columns, printer.paint))
@@ -121,15 +125,15 @@ def show(session: CommandSession, index: int, full: bool) -> None:
 
 
 @log.command()
-@pass_session
-def info(session: CommandSession) -> None:
+@pass_connection
+def info(connection: CommandConnection) -> None:
     """Show the index range and the files of this node's log.
 
     A file's ENTRIES and TERMS do not include entries that were replaced later.
     """
-    answer = session.do(log_calls.info())
-    printer = session.printer
-    if session.json:
+    answer = connection.do(log_calls.info())
+    printer = connection.printer
+    if connection.json:
         printer.json(msgspec.to_builtins(answer))
     else:
         printer.lines(log_view.information(answer, printer.columns, printer.paint))
@@ -180,9 +184,9 @@ class _UnderHead:
         self._below.show(entries)
 
 
-def _sink(session: CommandSession, *, redraw: bool) -> _Sink:
-    printer = session.printer
-    if session.json:
+def _sink(connection: CommandConnection, *, redraw: bool) -> _Sink:
+    printer = connection.printer
+    if connection.json:
         return _JsonLines(printer)
     lines = EntryLines(printer)
     live = redraw and printer.can_redraw
@@ -191,22 +195,26 @@ def _sink(session: CommandSession, *, redraw: bool) -> _Sink:
 
 
 def _follow(
-    session: CommandSession, sink: _Sink, lines: int | None, first: int | None, hidden: set[str]
+    connection: CommandConnection,
+    sink: _Sink,
+    lines: int | None,
+    first: int | None,
+    hidden: set[str],
 ) -> None:
-    held = session.do(log_calls.info())
+    held = connection.do(log_calls.info())
     if first is not None:
         _require_in_log(held, first, None)
         log_end.warn_if_beyond(held, first)
     else:
-        first = _start(session, held, _DEFAULT_COUNT if lines is None else lines, hidden)
-    session.printer.end_with_reader()
+        first = _start(connection, held, _DEFAULT_COUNT if lines is None else lines, hidden)
+    connection.printer.end_with_reader()
     newest = first
     try:
-        for received in session.stream(log_calls.follow(first)):
+        for received in connection.stream(log_calls.follow(first)):
             entries = _shown(received, hidden)
             if entries:
                 sink.show(entries)
-                session.printer.flush()
+                connection.printer.flush()
             newest = max([newest, *(entry.index for entry in received)])
     except Failure as failure:
         if failure.code is not ExitCode.NO_DAEMON:
@@ -222,10 +230,10 @@ def _require_in_log(info: LogInfo, index: int, last: int | None) -> None:
 
 
 def _pages(
-    session: CommandSession, lines: int | None, first: int | None, hidden: set[str]
+    connection: CommandConnection, lines: int | None, first: int | None, hidden: set[str]
 ) -> Iterator[list[LogEntry]]:
     """Yield the requested entries, at most _PAGE at a time."""
-    held = session.do(log_calls.info())
+    held = connection.do(log_calls.info())
     if first is not None:
         _require_in_log(held, first, held.last_index)
     elif held.first_index > held.last_index:
@@ -233,9 +241,9 @@ def _pages(
         return
     else:
         lines = _DEFAULT_COUNT if lines is None else lines
-        first = _start(session, held, lines, hidden)
+        first = _start(connection, held, lines, hidden)
     while first <= held.last_index and lines != 0:
-        entries = session.do(log_calls.entries(first, min(first + _PAGE - 1, held.last_index)))
+        entries = connection.do(log_calls.entries(first, min(first + _PAGE - 1, held.last_index)))
         if not entries:
             return  # the entries were truncated meanwhile
         first = max(entries[-1].index, first) + 1
@@ -245,13 +253,13 @@ def _pages(
         lines = None if lines is None else lines - len(shown)
 
 
-def _start(session: CommandSession, held: LogInfo, count: int, hidden: set[str]) -> int:
+def _start(connection: CommandConnection, held: LogInfo, count: int, hidden: set[str]) -> int:
     """Return the index at which the last `count` visible entries start, or the log's first one."""
     start = held.last_index + 1
     size = min(_PAGE, 2 * count + 8)  # usually enough to need only one call
     while count > 0 and start > held.first_index:
         end, start = start - 1, max(held.first_index, start - size)
-        entries = session.do(log_calls.entries(start, end))
+        entries = connection.do(log_calls.entries(start, end))
         indexes = [entry.index for entry in _shown(entries, hidden)]
         if len(indexes) >= count:
             return indexes[-count]

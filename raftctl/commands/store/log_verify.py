@@ -7,9 +7,9 @@ from collections.abc import Iterator
 import click
 import msgspec
 
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.output.progress import Bar
-from raftctl.parsing.options import Command, pass_session
+from raftctl.parsing.options import Command, pass_connection
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -24,8 +24,8 @@ from raftd.reports import VerificationReport
     raftctl log verify -o json | jq .damage
     """,
 )
-@pass_session
-def verify(session: CommandSession) -> int:
+@pass_connection
+def verify(connection: CommandConnection) -> int:
     """Check this node's log and snapshot for corruption.
 
     The node reads the files from its disk while it keeps running, and verifies every checksum. It
@@ -36,18 +36,18 @@ def verify(session: CommandSession) -> int:
     Exits with status 1 if it finds corruption, even if the node has repaired it. The command does
     not look for corruption in the state database or on other nodes, and works without a quorum.
     """
-    result = _request(session)
-    if session.json:
-        session.printer.json(msgspec.to_builtins(result))
+    result = _request(connection)
+    if connection.json:
+        connection.printer.json(msgspec.to_builtins(result))
     else:
-        session.printer.lines(_describe(result))
+        connection.printer.lines(_describe(result))
     return ExitCode.FAILED if result.damage else ExitCode.OK
 
 
-def _request(session: CommandSession) -> VerificationReport:
+def _request(connection: CommandConnection) -> VerificationReport:
     """Return the node's result, and show its progress in the meantime. Raises Failure."""
     bar = None
-    for reply in session.stream(log_calls.verify()):
+    for reply in connection.stream(log_calls.verify()):
         bar = bar or Bar(reply.total_bytes)
         bar.show(reply.done_bytes)
         if reply.verification is not None:

@@ -13,10 +13,10 @@ import msgspec
 
 from raftctl.commands.store import download
 from raftctl.output import table
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.output.progress import Bar
 from raftctl.output.table import Cell, Column
-from raftctl.parsing.options import Group, pass_session
+from raftctl.parsing.options import Group, pass_connection
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
@@ -47,42 +47,42 @@ def snapshot() -> None:
 
 
 @snapshot.command(examples="raftctl snapshot take")
-@pass_session
-def take(session: CommandSession) -> None:
+@pass_connection
+def take(connection: CommandConnection) -> None:
     """Take a snapshot on this node now.
 
     The node also takes a snapshot automatically whenever its log has grown enough. Taking a
     snapshot does not block writes. If the node cannot store a snapshot, the command fails.
     """
-    answer = _take(session, _TAKE_WAIT_S).snapshot
+    answer = _take(connection, _TAKE_WAIT_S).snapshot
     why_not_stored = answer.why_not_stored
     if why_not_stored is not None:
         refuse(
             f"cannot take a snapshot: {clean(why_not_stored)}. Do not stop the node. Save a backup"
             " with `raftctl snapshot save FILE`, and then run `raftctl doctor`"
         )
-    if session.json:
-        session.printer.json({"snapshot": msgspec.to_builtins(answer)})
+    if connection.json:
+        connection.printer.json({"snapshot": msgspec.to_builtins(answer)})
         return
     size = formats.size(answer.size)
-    session.printer.lines([f"snapshot up to entry {answer.last_included_index}, {size}"])
+    connection.printer.lines([f"snapshot up to entry {answer.last_included_index}, {size}"])
 
 
-def _take(session: CommandSession, wait_s: float) -> snapshot_calls.Taken:
-    session.timeout = session.timeout or 3600.0
-    return session.do(snapshot_calls.take(min(wait_s, session.timeout / 2)))
+def _take(connection: CommandConnection, wait_s: float) -> snapshot_calls.Taken:
+    connection.timeout = connection.timeout or 3600.0
+    return connection.do(snapshot_calls.take(min(wait_s, connection.timeout / 2)))
 
 
 @snapshot.command("list", examples="raftctl snapshot list")
-@pass_session
-def list_snapshots(session: CommandSession) -> None:
+@pass_connection
+def list_snapshots(connection: CommandConnection) -> None:
     """List the snapshots stored on this node."""
-    found = session.do(snapshot_calls.stored())
-    if session.json:
-        session.printer.json({"snapshots": msgspec.to_builtins(found)})
+    found = connection.do(snapshot_calls.stored())
+    if connection.json:
+        connection.printer.json({"snapshots": msgspec.to_builtins(found)})
         return
     if not found:
-        session.printer.lines(["no snapshot yet: the log still contains all entries"])
+        connection.printer.lines(["no snapshot yet: the log still contains all entries"])
         return
     rows = [
         [
@@ -94,7 +94,7 @@ def list_snapshots(session: CommandSession) -> None:
         ]
         for each in found
     ]
-    printer = session.printer
+    printer = connection.printer
     printer.lines(table.render(_COLUMNS, rows, printer.columns, printer.paint))
 
 
@@ -106,8 +106,8 @@ def list_snapshots(session: CommandSession) -> None:
 @click.option(
     "--newest", is_flag=True, help="Save the most recent existing snapshot as a stale backup."
 )
-@pass_session
-def save(session: CommandSession, file: str, may_be_stale: bool, newest: bool) -> None:
+@pass_connection
+def save(connection: CommandConnection, file: str, may_be_stale: bool, newest: bool) -> None:
     """Save a backup of the cluster's current state to FILE.
 
     The backup contains every write that was acknowledged before this command started. If the node
@@ -124,19 +124,19 @@ def save(session: CommandSession, file: str, may_be_stale: bool, newest: bool) -
     if newest:
         stale_reason: str | None = "--newest omits the writes since the last snapshot"
     else:
-        stale_reason = _take(session, _SAVE_WAIT_S).stale_reason
-    about = download.fetch(session, path, None, is_stale=stale_reason is not None)
+        stale_reason = _take(connection, _SAVE_WAIT_S).stale_reason
+    about = download.fetch(connection, path, None, is_stale=stale_reason is not None)
     warning = f"the backup may be stale (it may lack acknowledged writes): {stale_reason}"
     is_accepted = may_be_stale or newest
     if stale_reason is not None and is_accepted:
         print(f"raftctl: warning: {clean(warning)}", file=sys.stderr)
     with redirect_stdout(sys.stdout if path else sys.stderr):
-        if session.json:
+        if connection.json:
             staleness = {"stale": stale_reason is not None, "stale_reason": stale_reason}
-            session.printer.json({"file": str(path or file), **about._asdict(), **staleness})
+            connection.printer.json({"file": str(path or file), **about._asdict(), **staleness})
         else:
-            session.printer.lines([download.summary(about, path)])
-        session.printer.flush()
+            connection.printer.lines([download.summary(about, path)])
+        connection.printer.flush()
     if stale_reason is not None and not is_accepted:
         advice = (
             "Keep it only if no other node has newer data, and run `raftctl status`. To accept a"
@@ -147,8 +147,8 @@ def save(session: CommandSession, file: str, may_be_stale: bool, newest: bool) -
 
 @snapshot.command(examples="raftctl snapshot inspect /backup/raftd-2026-11-23")
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
-@pass_session
-def inspect(session: CommandSession, file: Path) -> None:
+@pass_connection
+def inspect(connection: CommandConnection, file: Path) -> None:
     """Verify the integrity of the backup FILE, and describe it.
 
     The command checks the entire file, and does not require a running node. Exits with status 1 if
@@ -164,13 +164,15 @@ def inspect(session: CommandSession, file: Path) -> None:
         raise Failure(str(error)) from None
     except OSError as error:
         raise Failure(f"cannot read {file}: {error.strerror}") from None
-    if session.json:
+    if connection.json:
         verdict = {"file": str(file), "whole": True, "stale": about.is_marked_stale}
-        session.printer.json(verdict | about._asdict())
+        connection.printer.json(verdict | about._asdict())
         return
     rows = [("File", Cell(f"{file}: whole"))]
     rows += [(title, Cell(text)) for title, text in download.rows(about)]
-    session.printer.lines(table.fields(rows, session.printer.columns, session.printer.paint))
+    connection.printer.lines(
+        table.fields(rows, connection.printer.columns, connection.printer.paint)
+    )
 
 
 @snapshot.command(examples="raftctl snapshot restore /backup/raftd-2026-11-23")
@@ -184,9 +186,9 @@ def inspect(session: CommandSession, file: Path) -> None:
 @click.option(
     "--first-index", metavar="N", help="The index that the restore on the first host printed."
 )
-@pass_session
+@pass_connection
 def restore(
-    session: CommandSession,
+    connection: CommandConnection,
     file: Path,
     config: str | None,
     members: str | None,
@@ -199,7 +201,7 @@ def restore(
 
     The exit statuses are those of raftd(8), for example 65 if FILE is corrupt or is not a backup.
     """
-    del session
+    del connection
     beside = Path(sys.argv[0]).absolute().with_name("raftd")
     daemon = str(beside) if beside.exists() else shutil.which("raftd")
     if daemon is None:

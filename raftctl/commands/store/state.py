@@ -12,10 +12,10 @@ from pathlib import Path
 import click
 
 from raftctl.commands.store import download
-from raftctl.output.command_session import CommandSession
+from raftctl.output.command_connection import CommandConnection
 from raftctl.output.listing import show
 from raftctl.parsing import arguments
-from raftctl.parsing.options import Command, pass_session
+from raftctl.parsing.options import Command, pass_connection
 from raftd.client import calls
 from raftd.client.values import Item
 from raftd.ha.base.failure import Failure
@@ -44,9 +44,14 @@ raftctl state --at 1041 --save /tmp/then   a point-in-time backup
 )
 @click.option("--keys-only", is_flag=True, help="Show only the keys, without their values.")
 @click.option("--base64", is_flag=True, help="Read and print keys and values as base64.")
-@pass_session
+@pass_connection
 def state(
-    session: CommandSession, prefix: str, at: int, file: str | None, keys_only: bool, base64: bool
+    connection: CommandConnection,
+    prefix: str,
+    at: int,
+    file: str | None,
+    keys_only: bool,
+    base64: bool,
 ) -> None:
     """Show or back up the keys as of a past log entry.
 
@@ -58,22 +63,22 @@ def state(
     """
     if file is not None:
         path = download.target(file)
-        about = download.fetch(session, path, at)
+        about = download.fetch(connection, path, at)
         print(download.summary(about, path), file=sys.stdout if path else sys.stderr)
         return
     start = arguments.argument(prefix, "PREFIX", base64=base64)
     with tempfile.TemporaryDirectory(prefix="raftctl-") as directory:
         path = Path(directory) / "state"
-        download.fetch(session, path, at)
-        show(session, _pages(path, start), keys_only=keys_only, base64=base64)
+        download.fetch(connection, path, at)
+        show(connection, _pages(path, start), keys_only=keys_only, base64=base64)
 
 
 def _pages(path: Path, prefix: bytes) -> Iterator[list[Item]]:
     """Yield the items in key order, one page at a time."""
     uri = f"{path.absolute().as_uri()}?mode=ro&immutable=1"
     try:
-        with closing(sqlite3.connect(uri, uri=True)) as connection:
-            found = connection.execute(
+        with closing(sqlite3.connect(uri, uri=True)) as database:
+            found = database.execute(
                 "SELECT items.key, value, events.created, events.id >> 16, events.version,"
                 " events.lease FROM items JOIN events ON events.id = items.event"
                 " WHERE items.key >= ? AND substr(items.key, 1, ?) = ? ORDER BY items.key",

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from raftctl.diagnosis.explain.history import history
 from raftctl.diagnosis.explain.moves import SEARCHED
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.workloads import agents
 from raftd.workloads.keys import AGENTS, UNITS
 from raftd.workloads.status import QueueStatus
@@ -25,17 +25,17 @@ class Failures(NamedTuple):
     """The other nodes whose check had not passed, if their agents do not report why."""
 
 
-def failures(session: Session, unit: str, since: int) -> Failures:
+def failures(connection: NodeConnection, unit: str, since: int) -> Failures:
     """Return what the hosts reported after the revision `since`. Raises Failure."""
     reports: dict[str, agents.Report] = {}  # the last one with a failed check, or any with a check
-    for node, value in _writes(session, f"{AGENTS}{unit}/", since):
+    for node, value in _writes(connection, f"{AGENTS}{unit}/", since):
         report = agents.decode(value)
         if report.check and (node not in reports or reports[node].check != agents.CHECK_FAILS):
             reports[node] = report
     last: dict[str, str] = {}
     unclear = set()
     repaired = set()
-    for node, state in _writes(session, f"{UNITS}{unit}/", since):
+    for node, state in _writes(connection, f"{UNITS}{unit}/", since):
         status, report = QueueStatus.of(state), reports.get(node, agents.Report())
         if status.works:
             repaired.add(node)
@@ -51,9 +51,9 @@ def failures(session: Session, unit: str, since: int) -> Failures:
     return Failures(last, unclear - last.keys())
 
 
-def _writes(session: Session, prefix: str, since: int) -> Iterator[tuple[str, str]]:
+def _writes(connection: NodeConnection, prefix: str, since: int) -> Iterator[tuple[str, str]]:
     """Yield the node and the value of each write after the revision `since`, newest first."""
-    for event in islice(history(session, prefix, prefix=True), SEARCHED):
+    for event in islice(history(connection, prefix, prefix=True), SEARCHED):
         if event.revision <= since:
             break
         if event.text:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.cluster.keys import event_pages
-from raftd.ha.cluster.session import Session
 
 
 class KeyChange(NamedTuple):
@@ -24,9 +24,9 @@ class KeyChange(NamedTuple):
     """The lease of the key, or for a deletion, the lease whose end caused it."""
 
 
-def history(session: Session, key: str, *, prefix: bool) -> Iterator[KeyChange]:
+def history(connection: NodeConnection, key: str, *, prefix: bool) -> Iterator[KeyChange]:
     """Yield the changes of a key or a prefix, newest first. Raises Failure."""
-    for page in event_pages(session, key, prefix=prefix, stale=True):
+    for page in event_pages(connection, key, prefix=prefix, stale=True):
         for event in page:
             yield KeyChange(
                 revision=event.revision,

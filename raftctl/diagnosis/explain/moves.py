@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from raftctl.diagnosis.explain.history import KeyChange, history
 from raftctl.diagnosis.explain.outage import LEASE_EXPIRED, Outage
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.workloads import services
 from raftd.workloads.keys import SERVICES, UNITS
 from raftd.workloads.status import QueueStatus
@@ -50,11 +50,11 @@ class Move(NamedTuple):
         return f"moved from {self.previous} to {self.node}"
 
 
-def moves(session: Session, unit: str = "") -> list[Move]:
+def moves(connection: NodeConnection, unit: str = "") -> list[Move]:
     """Return the moves of one unit or of all units, oldest first. Raises Failure."""
     found: dict[int, Move] = {}
     last: dict[str, Move] = {}
-    for event in reversed(list(history(session, SERVICES + unit, prefix=not unit))):
+    for event in reversed(list(history(connection, SERVICES + unit, prefix=not unit))):
         name = event.key.removeprefix(SERVICES)
         before = last.pop(name, None)
         record = services.decode(services.Move(), event.text)
@@ -71,9 +71,9 @@ def moves(session: Session, unit: str = "") -> list[Move]:
     return list(found.values())
 
 
-def lock_changes(session: Session, unit: str) -> list[KeyChange]:
+def lock_changes(connection: NodeConnection, unit: str) -> list[KeyChange]:
     """Return the latest changes to a unit's lock, newest first."""
-    return list(islice(history(session, f"{UNITS}{unit}/", prefix=True), SEARCHED))
+    return list(islice(history(connection, f"{UNITS}{unit}/", prefix=True), SEARCHED))
 
 
 def outage_of(move: Move, outages: Sequence[Outage]) -> Outage | None:

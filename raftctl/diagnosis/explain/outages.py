@@ -22,7 +22,7 @@ from raftctl.diagnosis.explain.history import KeyChange, history
 from raftctl.diagnosis.explain.moves import is_expiry
 from raftctl.diagnosis.explain.outage import CHECK, SILENT, Outage
 from raftd.ha.agent.holder import STEADY_S
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.workloads import agents, clocks
 from raftd.workloads.keys import AGENTS, BOOTS, SERVICES, UNITS
 from raftd.workloads.status import QueueStatus
@@ -40,13 +40,13 @@ def current_time_ms(contact: Contact) -> int | None:
     return clocks.agreed_ms(time.time_ns() // 1_000_000, ahead_ms)
 
 
-def outages(session: Session, unit: str, *, is_elected: bool) -> list[Outage]:
+def outages(connection: NodeConnection, unit: str, *, is_elected: bool) -> list[Outage]:
     """Return the unit's outages, the oldest first. A unit that no longer `is_elected` has no
     ongoing outage. Raises Failure."""
     events: list[KeyChange] = []
     complete_from = 0
     for key in (f"{UNITS}{unit}/", f"{AGENTS}{unit}/", f"{SERVICES}{unit}", BOOTS):
-        found = list(islice(history(session, key, prefix=key.endswith("/")), SEARCHED))
+        found = list(islice(history(connection, key, prefix=key.endswith("/")), SEARCHED))
         if len(found) == SEARCHED:
             complete_from = max(complete_from, found[-1].revision + 1)
         events += found

@@ -8,7 +8,7 @@ from msgspec.structs import asdict
 
 from raftd.ha.base.formats import duration
 from raftd.ha.cluster import node_calls
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.reports import MemberEvents, RecordedEvent
 
 _TIMEOUT_MS = 2000
@@ -73,10 +73,10 @@ class Records:
         return found
 
 
-def fetch(session: Session) -> Records:
+def fetch(connection: NodeConnection) -> Records:
     """Fetch the events of all members through the local node. Raises Failure."""
-    timeout_ms = _TIMEOUT_MS if session.timeout is None else session.timeout_ms
-    return Records(session.do(node_calls.events(timeout_ms)))
+    timeout_ms = _TIMEOUT_MS if connection.timeout is None else connection.timeout_ms
+    return Records(connection.do(node_calls.events(timeout_ms)))
 
 
 def message(event: MemberEvent) -> str | None:

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from raftctl.diagnosis.explain.history import history
 from raftctl.diagnosis.explain.moves import SEARCHED
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.workloads import agents
 from raftd.workloads.keys import AGENTS
 
@@ -19,14 +19,14 @@ class Reset(NamedTuple):
     node: str
 
 
-def resets(session: Session, unit: str, since: int) -> list[Reset]:
+def resets(connection: NodeConnection, unit: str, since: int) -> list[Reset]:
     """Return the resets that the unit's agents first reported after revision `since`, oldest first.
 
     An agent repeats its host's last reset in each report. A host reports a reset only after its
     boot, so one that happened before that revision is omitted. Raises Failure."""
     first: dict[Reset, int] = {}
     since_ms = 0
-    for event in islice(history(session, f"{AGENTS}{unit}/", prefix=True), SEARCHED):
+    for event in islice(history(connection, f"{AGENTS}{unit}/", prefix=True), SEARCHED):
         if event.revision <= since:
             since_ms = max(since_ms, event.time_ms)
         if time_ms := agents.decode(event.text).reset_ms:

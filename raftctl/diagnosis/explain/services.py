@@ -15,8 +15,8 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.formats import moment
 from raftd.ha.cluster import survey
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.cluster.keys import below
-from raftd.ha.cluster.session import Session
 from raftd.workloads import agents
 from raftd.workloads.condition import Service
 from raftd.workloads.keys import AGENTS, report_of
@@ -42,25 +42,25 @@ class _Diagnosis(NamedTuple):
     """The question that the records cannot answer, if there is one."""
 
 
-def explain_unit(session: Session, unit: str) -> dict[str, Any]:
+def explain_unit(connection: NodeConnection, unit: str) -> dict[str, Any]:
     """Return the JSON object that `raftctl explain UNIT` prints. Raises Failure."""
-    all_moves = moves.moves(session, unit)
-    recorded = records.fetch(session)
-    hosts = survey.units(session, stale=True).get(unit, [])
+    all_moves = moves.moves(connection, unit)
+    recorded = records.fetch(connection)
+    hosts = survey.units(connection, stale=True).get(unit, [])
     if not all_moves and not hosts:
         message = f"no records for {unit}: run `raftctl units` to list the elected units"
         raise Failure(message, ExitCode.NOT_FOUND)
     move = all_moves[-1] if all_moves else None
     runs_on = hosts[0].node if hosts and hosts[0].status.is_running else None
 
-    contact = Contact(session)
-    all_outages = outages.outages(session, unit, is_elected=unit in survey.elected(session))
-    diagnosis = _diagnose(session, unit, move, hosts, recorded, all_outages=all_outages)
+    contact = Contact(connection)
+    all_outages = outages.outages(connection, unit, is_elected=unit in survey.elected(connection))
+    diagnosis = _diagnose(connection, unit, move, hosts, recorded, all_outages=all_outages)
     later_outage = moves.outage_after(move, all_outages)
     if move and later_outage:
-        later = _diagnose_outage(session, move, later_outage, recorded)
+        later = _diagnose_outage(connection, move, later_outage, recorded)
         diagnosis = later._replace(cause=diagnosis.cause)
-    host_states = list(_hosts(session, unit, hosts))
+    host_states = list(_hosts(connection, unit, hosts))
     if runs_on and _is_left_over(hosts, all_outages):
         runs_on = None
         host_states[0].update(state=_LEFT_OVER, check=None)
@@ -98,7 +98,7 @@ def explain_unit(session: Session, unit: str) -> dict[str, Any]:
 
 
 def _diagnose(
-    session: Session,
+    connection: NodeConnection,
     unit: str,
     move: moves.Move | None,
     hosts: list[Candidate],
@@ -108,9 +108,9 @@ def _diagnose(
 ) -> _Diagnosis:
     """Collect what the records show about the unit's last move, if it has one. Raises Failure."""
     since = move.since if move else 0
-    host_resets = resets(session, unit, since)
-    evidence, suspects = _faults(session, unit, since, host_resets)
-    changes = moves.lock_changes(session, unit)
+    host_resets = resets(connection, unit, since)
+    evidence, suspects = _faults(connection, unit, since, host_resets)
+    changes = moves.lock_changes(connection, unit)
     if move is None:
         return _Diagnosis(None, evidence, suspects, None)
 
@@ -135,11 +135,11 @@ def _diagnose(
 
 
 def _diagnose_outage(
-    session: Session, move: moves.Move, outage: Outage, recorded: records.Records
+    connection: NodeConnection, move: moves.Move, outage: Outage, recorded: records.Records
 ) -> _Diagnosis:
     """Collect what the records show about an outage after the last move. Raises Failure."""
-    host_resets = resets(session, move.unit, move.revision)
-    evidence, suspects = _faults(session, move.unit, move.revision, host_resets)
+    host_resets = resets(connection, move.unit, move.revision)
+    evidence, suspects = _faults(connection, move.unit, move.revision, host_resets)
     node = outage.previous
     unknown = None
     if outage.code == SILENT:
@@ -154,10 +154,10 @@ def _diagnose_outage(
 
 
 def _faults(
-    session: Session, unit: str, since: int, host_resets: list[Reset]
+    connection: NodeConnection, unit: str, since: int, host_resets: list[Reset]
 ) -> tuple[list[str], set[str]]:
     """Describe the resets and the failures after the revision `since`, and return their nodes."""
-    failed, unclear = failures(session, unit, since)
+    failed, unclear = failures(connection, unit, since)
     evidence = [f"on {node}: {state}" for node, state in sorted(failed.items())]
     evidence += [f"on {node}: {_UNCLEAR}" for node in sorted(unclear)]
     suspects = set(failed)
@@ -183,9 +183,11 @@ def _doubt(contact: Contact, runs_on: str | None) -> str:
     return ""
 
 
-def _hosts(session: Session, unit: str, hosts: list[Candidate]) -> Iterator[dict[str, Any]]:
+def _hosts(
+    connection: NodeConnection, unit: str, hosts: list[Candidate]
+) -> Iterator[dict[str, Any]]:
     prefix = f"{AGENTS}{unit}/"
-    reports = below(session, prefix, stale=True)
+    reports = below(connection, prefix, stale=True)
     for each in hosts:
         report = agents.decode(reports.get(report_of(unit, each.lease).removeprefix(prefix), ""))
         yield {"node": each.node, "state": each.state, "check": report.check or None}

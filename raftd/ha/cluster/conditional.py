@@ -11,24 +11,26 @@ from collections.abc import Mapping, Sequence
 
 from raftd.client import calls
 from raftd.client.values import Compare, Delete, Event, Put, Txn
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 
 ABSENT = 0
 """The revision of a key that does not exist."""
 
 
-def last_change(session: Session, key: str, *, stale: bool = False) -> Event | None:
+def last_change(connection: NodeConnection, key: str, *, stale: bool = False) -> Event | None:
     """Return the put that wrote the key's current value, or None if the key does not exist.
 
     Unlike the key's Item, the event also tells when and on which node the value was written."""
-    events = session.do(calls.history(key, prefix=False, before=None, limit=1, stale=stale)).events
+    events = connection.do(
+        calls.history(key, prefix=False, before=None, limit=1, stale=stale)
+    ).events
     if not events or events[0].value is None:
         return None
     return events[0]
 
 
 def write(
-    session: Session,
+    connection: NodeConnection,
     revisions: Mapping[str, int],
     *changes: Put | Delete,
     only_if: Sequence[Compare] = (),
@@ -36,12 +38,12 @@ def write(
     """Make all changes if each key in `revisions` was last changed at that revision, and all
     conditions in `only_if` are true. Return whether the changes were made."""
     unchanged = [Compare(key, modified=revision) for key, revision in revisions.items()]
-    return session.do(calls.txn(Txn([*only_if, *unchanged], changes))).succeeded
+    return connection.do(calls.txn(Txn([*only_if, *unchanged], changes))).succeeded
 
 
-def write_if_value(session: Session, old: str | None, change: Put | Delete) -> bool:
+def write_if_value(connection: NodeConnection, old: str | None, change: Put | Delete) -> bool:
     """Make the change if its key has the value `old`, and return whether the change was made.
 
     If `old` is None, the key must not exist."""
     same = Compare(change.key, absent=True) if old is None else Compare(change.key, value=old)
-    return write(session, {}, change, only_if=[same])
+    return write(connection, {}, change, only_if=[same])

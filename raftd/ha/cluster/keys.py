@@ -10,11 +10,11 @@ from raftd.client.paging import Keys
 from raftd.client.protocol import KV
 from raftd.client.values import Event, Item, Text
 from raftd.ha.cluster.call_errors import as_failure
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 
 
 def item_pages(
-    session: Session,
+    connection: NodeConnection,
     prefix: Text,
     *,
     limit: int | None = None,
@@ -27,18 +27,18 @@ def item_pages(
     pager = Keys(prefix, limit=limit, revision=revision, stale=stale)
     while (call := pager.next_call()) is not None:
         with as_failure():
-            page = pager.take(session.do(call))
+            page = pager.take(connection.do(call))
         if page:
             yield page
 
 
-def items(session: Session, prefix: Text, *, stale: bool = False) -> list[Item]:
+def items(connection: NodeConnection, prefix: Text, *, stale: bool = False) -> list[Item]:
     """Return all keys under `prefix`, in byte order. Raises Failure."""
-    return [item for page in item_pages(session, prefix, stale=stale) for item in page]
+    return [item for page in item_pages(connection, prefix, stale=stale) for item in page]
 
 
 def event_pages(
-    session: Session,
+    connection: NodeConnection,
     key: Text,
     *,
     prefix: bool = False,
@@ -49,7 +49,7 @@ def event_pages(
     pager = HistoryPager(key, prefix=prefix, before=None, limit=limit, stale=stale)
     while (call := pager.next_call()) is not None:
         with as_failure():
-            page = pager.take(session.do(call))
+            page = pager.take(connection.do(call))
         if page:
             yield page
 
@@ -60,16 +60,16 @@ def trim(revision: int, step_timeout_ms: int) -> Call[None]:
     return Call(f"{KV}.Trim", parameters, lambda _: None, changes=True, adds_timeout=False)
 
 
-def below(session: Session, prefix: str, *, stale: bool = False) -> dict[str, str]:
+def below(connection: NodeConnection, prefix: str, *, stale: bool = False) -> dict[str, str]:
     """Return the keys under `prefix`, without the prefix, and their values. Raises Failure."""
-    found = items(session, prefix, stale=stale)
+    found = items(connection, prefix, stale=stale)
     return {_text(item.key).removeprefix(prefix): _text(item.value) for item in found}
 
 
-def revisions(session: Session, prefix: str) -> dict[str, int]:
+def revisions(connection: NodeConnection, prefix: str) -> dict[str, int]:
     """Return the full keys under `prefix`, each with the revision of its last change, which a
     transaction can compare. Raises Failure."""
-    return {_text(item.key): item.modified for item in items(session, prefix)}
+    return {_text(item.key): item.modified for item in items(connection, prefix)}
 
 
 def _text(data: Text) -> str:

@@ -1,4 +1,4 @@
-"""Typed requests to the node, without I/O: each function builds a `Call` for `Session.do`.
+"""Typed requests to the node, without I/O: each function builds a `Call` for `NodeConnection.do`.
 
 raftd/varlink/interfaces/io.raftd.Node.varlink describes the methods and their replies.
 """

@@ -13,8 +13,8 @@ from raftd.client.values import Compare, Delete
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import conditional, lease_calls, node_calls
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.cluster.keys import below, revisions
-from raftd.ha.cluster.session import Session
 from raftd.ha.systemd.unit import elected_name, ip_of
 from raftd.workloads import agents, preferences, services, set_records
 from raftd.workloads.keys import (
@@ -46,13 +46,13 @@ class Survey:
     `units` has the candidates for each unit, starting with the holder. `moves` has the requested
     target node of each pending move. `drained` has the names of the drained nodes."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, connection: NodeConnection) -> None:
         """Read the state from the cluster. Raises Failure."""
-        self.moves = below(session, MOVES)
-        self.drained = set(below(session, DRAINED))
-        self._preferences = below(session, PREFERENCES)
-        self.units = units(session)
-        self._session = session
+        self.moves = below(connection, MOVES)
+        self.drained = set(below(connection, DRAINED))
+        self._preferences = below(connection, PREFERENCES)
+        self.units = units(connection)
+        self._connection = connection
 
     def preference(self, unit: str) -> Preference:
         return preferences.decode(self._preferences.get(unit, ""))
@@ -80,35 +80,35 @@ class Survey:
         if services.better(self.units[unit], self.moves.get(unit), self.drained) is None:
             return True
         # A standby that ignores the record, or has yet to read it, still looks eligible.
-        return self.units[unit][0].status.is_running and bool(pinned_data(self._session, unit))
+        return self.units[unit][0].status.is_running and bool(pinned_data(self._connection, unit))
 
 
-def pinned_data(session: Session, unit: str) -> tuple[str, ...]:
+def pinned_data(connection: NodeConnection, unit: str) -> tuple[str, ...]:
     """Return the recorded local data that keeps the unit on one host. Raises Failure."""
-    needs = below(session, f"{SETS}{unit}/").get("needs", "")
+    needs = below(connection, f"{SETS}{unit}/").get("needs", "")
     return set_records.decode_needs(needs).pinned_data
 
 
-def locks(session: Session, *, stale: bool = False) -> dict[str, list[Candidate]]:
+def locks(connection: NodeConnection, *, stale: bool = False) -> dict[str, list[Candidate]]:
     """Return the queue for each lock, including those of the sets' further units."""
-    return session.do(lease_calls.candidates(stale=stale))
+    return connection.do(lease_calls.candidates(stale=stale))
 
 
-def units(session: Session, *, stale: bool = False) -> dict[str, list[Candidate]]:
+def units(connection: NodeConnection, *, stale: bool = False) -> dict[str, list[Candidate]]:
     return {
         unit: services.merge_hold(candidates)
-        for unit, candidates in locks(session, stale=stale).items()
+        for unit, candidates in locks(connection, stale=stale).items()
         if not services.is_only_part(candidates)
     }
 
 
 def reports(
-    session: Session, queues: Mapping[str, list[Candidate]]
+    connection: NodeConnection, queues: Mapping[str, list[Candidate]]
 ) -> dict[tuple[str, str], agents.Report]:
     """Return the candidates' reports by unit and node. A missing one is empty. Raises Failure."""
     if not queues:
         return {}
-    stored = below(session, AGENTS, stale=True)
+    stored = below(connection, AGENTS, stale=True)
     by_candidate = {}
     for unit, queue in queues.items():
         for candidate in queue:
@@ -125,27 +125,27 @@ def queue_of(name: str, found: Mapping[str, list[Candidate]]) -> list[Candidate]
     return found[name]
 
 
-def elected(session: Session) -> set[str]:
+def elected(connection: NodeConnection) -> set[str]:
     """Return the units that have an agent, or that have not been retired. Raises Failure."""
-    return {*units(session, stale=True), *below(session, SERVICES, stale=True)}
+    return {*units(connection, stale=True), *below(connection, SERVICES, stale=True)}
 
 
-def unit_named(session: Session, word: str) -> str:
+def unit_named(connection: NodeConnection, word: str) -> str:
     """Return the full name of the elected unit that the user means. An IP address, with or without
     its prefix length, stands for the set that contains it. NAME stands for NAME.service, unless
     only NAME.target is elected. Raises Failure."""
     if not (ip := ip_in(word)):
         name, target = elected_name(word), f"{word}.target"
         try:
-            if name != word and elected(session) & {name, target} == {target}:
+            if name != word and elected(connection) & {name, target} == {target}:
                 return target
         except Failure:
-            session.close()  # A command that needs the node reconnects, and reports the error.
+            connection.close()  # A command that needs the node reconnects, and reports the error.
         return name
-    recorded = elected(session)
+    recorded = elected(connection)
     matches = {name for name in recorded if ip_of(name) == ip}
     if not matches:  # The address may be part of another unit's set, which only its reports show.
-        for key, value in below(session, AGENTS, stale=True).items():
+        for key, value in below(connection, AGENTS, stale=True).items():
             if ip in map(ip_of, agents.decode(value).units):
                 matches.add(key.rpartition("/")[0])
     if len(matches) > 1:
@@ -167,25 +167,25 @@ def ip_in(word: str) -> str:
         return ""
 
 
-def forget(session: Session, name: str, *, keeps_needs: bool = False) -> bool:
+def forget(connection: NodeConnection, name: str, *, keeps_needs: bool = False) -> bool:
     """Delete the records of a unit that has no agent, and return whether it had any. Raises
     Failure, with the status COMPARE_FAILED if an agent has appeared or a record has changed.
 
     With `keeps_needs`, the set's needs and claim stay, for hosts whose agents are only absent."""
-    records = {} if keeps_needs else revisions(session, f"{SETS}{name}/")
+    records = {} if keeps_needs else revisions(connection, f"{SETS}{name}/")
     for prefix in (SERVICES, HOLDERS, PREFERENCES, MOVES):
         key = prefix + name
-        if modified := revisions(session, key).get(key):
+        if modified := revisions(connection, key).get(key):
             records[key] = modified
     if not records:
         return False
 
     has_no_agent = Compare(UNITS + name, held=0)
-    queue = locks(session).get(name, [])
+    queue = locks(connection).get(name, [])
     if services.is_only_part(queue):  # No agent of the unit can run while another set has its lock.
         has_no_agent = is_queued(name, queue[0])
     deletions = [Delete(key) for key in records]
-    if not conditional.write(session, records, *deletions, only_if=[has_no_agent]):
+    if not conditional.write(connection, records, *deletions, only_if=[has_no_agent]):
         message = f"{name} has just been elected or changed: check `raftctl units`, and try again"
         raise Failure(message, ExitCode.COMPARE_FAILED)
     return True
@@ -196,14 +196,17 @@ def is_queued(name: str, candidate: Candidate) -> Compare:
     return Compare(place_of(name, candidate.lease), ">", created=0)
 
 
-def withdraw_move(session: Session, name: str, node: str) -> None:
+def withdraw_move(connection: NodeConnection, name: str, node: str) -> None:
     """Delete the request for a move that was refused, so that it does not happen later."""
     with suppress(Failure):
-        conditional.write_if_value(session, node, Delete(MOVES + name))
+        conditional.write_if_value(connection, node, Delete(MOVES + name))
 
 
 def until(
-    session: Session, evaluate: Callable[[Survey], T | None], node: str, leaving: Collection[str]
+    connection: NodeConnection,
+    evaluate: Callable[[Survey], T | None],
+    node: str,
+    leaving: Collection[str],
 ) -> T:
     """Repeat the survey until `evaluate` returns a result other than None, and return that result.
 
@@ -211,7 +214,7 @@ def until(
     pass the request on to its agents."""
     check_at = time.monotonic() + NODE_CHECK_S
     while True:
-        cluster = Survey(session)
+        cluster = Survey(connection)
         result = evaluate(cluster)
         if result is not None:
             return result
@@ -220,14 +223,14 @@ def until(
             for unit in leaving:
                 holder = cluster.runs(unit)
                 if holder is not None and holder.node == node:
-                    _check_node(session, node, unit)
+                    _check_node(connection, node, unit)
         time.sleep(POLL_S)
 
 
-def _check_node(session: Session, node: str, unit: str) -> None:
+def _check_node(connection: NodeConnection, node: str, unit: str) -> None:
     """Raise Failure if the node reports a problem. A node that applies no entries keeps its agent's
     lease alive, but the agent sees no new requests."""
-    for member in session.do(node_calls.status()).members:
+    for member in connection.do(node_calls.status()).members:
         if member.name == node and member.reachable and member.problem:
             message = (
                 f"the agent of {unit} cannot see this request until {node} has recovered:"

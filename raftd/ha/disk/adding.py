@@ -53,7 +53,7 @@ def add(store: Store, request: Request) -> Copy:
 
 
 def _add(store: Store, request: Request) -> Copy:
-    name, session = store.name, store.session
+    name, session = store.name, store.connection
     stored, before = store.read(), copies.find(name)
     others, status = survey(session)
     reports = others.pop(name).reports if name in others else {}

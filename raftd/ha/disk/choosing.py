@@ -194,7 +194,7 @@ def _uninstall(copy: Copy) -> None:
 
 def _survey(store: Store, record: Record) -> tuple[Disk, str, dict[str, bool]]:
     """Return the disk with fresh reports, this node's name, and whether each member responds."""
-    found, status = survey(store.session)
+    found, status = survey(store.connection)
     reports = found[store.name].reports if store.name in found else {}
     members = {member.name: member.reachable for member in status.members}
     return Disk(record, reports, store.cluster), status.node, members

@@ -104,7 +104,7 @@ def _compare(store: Store, copy: Copy) -> tuple[str, str]:
 
 def _size_on_peer(store: Store, copy: Copy) -> int:
     """Return the peer's `Report.directory_bytes`, or MEASURING if the peer has no report."""
-    disks, _ = survey(store.session)
+    disks, _ = survey(store.connection)
     disk = disks.get(copy.name)
     if disk is None or copy.peer not in disk.reports:
         return MEASURING

@@ -20,7 +20,7 @@ from raftd.workloads.status import QueueStatus
 
 def entries_of(store: Store) -> dict[str, int]:
     """Return the keys of all entries of the disk, each with the revision of its last change."""
-    entries = revisions(store.session, keys.DISK_USERS)
+    entries = revisions(store.connection, keys.DISK_USERS)
     return {key: modified for key, modified in entries.items() if key.endswith(f"/{store.name}")}
 
 
@@ -36,7 +36,7 @@ def separate(store: Store, unit: str, confirm: Callable[[str], None]) -> str:
         loss += f" {host} has no running agent: if one starts there with the disk, it undoes this."
     confirm(loss)
     _check_unused(store, unit)  # An agent may have begun to use the disk during the confirmation.
-    if not conditional.write(store.session, {key: item.modified}, Delete(key)):
+    if not conditional.write(store.connection, {key: item.modified}, Delete(key)):
         refuse(f"a host has just used {name} for {unit}: check `raftctl units`, and try again")
     return f"{unit} no longer needs the disk {name}, which keeps its data"
 
@@ -44,7 +44,7 @@ def separate(store: Store, unit: str, confirm: Callable[[str], None]) -> str:
 def _check_unused(store: Store, unit: str) -> list[str]:
     """Refuse if an agent may use the disk. Return the hosts that have a copy but no agent."""
     name = store.name
-    session = store.session
+    session = store.connection
     statuses_in_disk_queue = below(session, f"{keys.UNITS}{unit_of(name)}/").values()
     if f"{QueueStatus.PART}{unit}" in statuses_in_disk_queue:
         refuse(f"{unit} is using {name}: first run `raftctl units remove` for it on each host")

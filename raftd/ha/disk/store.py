@@ -12,7 +12,7 @@ from raftd.client.values import Delete, Put
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.cluster import conditional, node_calls
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.disk.clock import Clock
 from raftd.ha.disk.copy import Copy
 from raftd.workloads import disks
@@ -28,9 +28,9 @@ _TIMEOUT_S = 3.0
 class Store:
     """All methods raise Failure."""
 
-    def __init__(self, session: Session, name: str, clock: Clock) -> None:
+    def __init__(self, connection: NodeConnection, name: str, clock: Clock) -> None:
         self.clock = clock
-        self.session = session
+        self.connection = connection
         self.name = name
         self.cluster = ""
         """The cluster's id. It is read again for each connection, because a restore changes it."""
@@ -40,13 +40,13 @@ class Store:
 
     @staticmethod
     def of(copy: Copy, clock: Clock) -> Store:
-        session = Session()
-        session.socket, session.timeout = copy.socket, _TIMEOUT_S
-        return Store(session, copy.name, clock)
+        connection = NodeConnection()
+        connection.socket, connection.timeout = copy.socket, _TIMEOUT_S
+        return Store(connection, copy.name, clock)
 
     def do(self, call: Call[T]) -> T:
         with self._reconnecting():
-            return self.session.do(call)
+            return self.connection.do(call)
 
     @contextmanager
     def _reconnecting(self) -> Iterator[None]:
@@ -54,7 +54,7 @@ class Store:
         try:
             yield
         except Failure:
-            self.session.close()
+            self.connection.close()
             self.cluster = ""
             raise
 
@@ -91,7 +91,7 @@ class Store:
 
     def _commit(self, revisions: Mapping[str, int], *changes: Put | Delete) -> None:
         with self._reconnecting():
-            is_written = conditional.write(self.session, revisions, *changes)
+            is_written = conditional.write(self.connection, revisions, *changes)
         if not is_written:
             message = f"the state of the disk {self.name} has just changed: try again"
             raise Failure(message, ExitCode.COMPARE_FAILED)

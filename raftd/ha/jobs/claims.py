@@ -28,7 +28,7 @@ from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import conditional
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.jobs import losses, own_service, periods
 from raftd.ha.jobs.history import last_run
 from raftd.ha.jobs.own_service import Cause
@@ -68,14 +68,14 @@ class Job:
     up to 30 seconds. --timeout overrides this time."""
 
     def __init__(
-        self, session: Session, name: str, every_ms: int, overdue_ms: int | None = None
+        self, connection: NodeConnection, name: str, every_ms: int, overdue_ms: int | None = None
     ) -> None:
-        self._session = session
+        self._connection = connection
         self._name = name
         self._every_ms = every_ms
         self._overdue_ms = overdue_ms
         self._patience_s = min(_MAX_PATIENCE_S, every_ms / 10_000)
-        self._retry_s = self._patience_s if session.timeout is None else session.timeout
+        self._retry_s = self._patience_s if connection.timeout is None else connection.timeout
 
     def claim(self, run_id: str, *, retries: int = 0, waits: bool = False) -> Skip | None:
         """Claim the next run under a unique ID, and return None if this host must run the job now.
@@ -87,7 +87,7 @@ class Job:
         """
         began_s = time.monotonic()
         cause = own_service.cause(self._every_ms)
-        permits = Permits(self._session, self._name)
+        permits = Permits(self._connection, self._name)
         start = self._with_retries(partial(permits.start, cause))  # The socket may not exist yet.
         run = self._new_run(run_id, cause, waits=waits)
         attempt = partial(self._claim, run, start, retries, began_s)
@@ -110,7 +110,7 @@ class Job:
 
         def attempt() -> Run | None:
             while True:
-                last = last_run(self._session, self._name)
+                last = last_run(self._connection, self._name)
                 if last is None or not last.id.startswith(run_id) or last.result is not None:
                     return None
                 ended = last._replace(result=result, lost=None)
@@ -130,9 +130,9 @@ class Job:
         then, it keeps the hosts that still have the job from repeating the run. Raises Failure."""
         if last.is_open:
             raise Failure("its last run has no result")
-        now_ms = self._time_ms(losses.Losses(self._session).status)
+        now_ms = self._time_ms(losses.Losses(self._connection).status)
         ttl_ms = max(0, last.period_began_ms + last.every_ms - now_ms) + _SKEW_MS
-        lease = self._session.do(calls.grant(ttl_ms / 1000)).id
+        lease = self._connection.do(calls.grant(ttl_ms / 1000)).id
         self._replace(last, last, lease=lease)
 
     def _new_run(self, run_id: str, cause: Cause, *, waits: bool) -> Run:
@@ -149,10 +149,10 @@ class Job:
     ) -> Skip | None:
         """Store the claim, or return why the start is skipped. Raises _Drained, Failure."""
         while True:
-            last = last_run(self._session, self._name)
+            last = last_run(self._connection, self._name)
             if last is not None and last.id == run.id:
                 return None  # an earlier attempt succeeded, but its response was lost
-            known = losses.Losses(self._session)
+            known = losses.Losses(self._connection)
             now_ms = self._time_ms(known.status)
             if last is not None:
                 check_start_time(self._name, last, now_ms, self._every_ms)
@@ -173,14 +173,14 @@ class Job:
     def _with_retries(self, attempt: Callable[[], T]) -> T:
         end = time.monotonic() + self._retry_s
         while True:
-            self._session.timeout = max(_PAUSE_S, end - time.monotonic())
+            self._connection.timeout = max(_PAUSE_S, end - time.monotonic())
             try:
                 return attempt()
             except Failure as failure:
                 if failure.code not in _TRANSIENT or time.monotonic() + _PAUSE_S >= end:
                     raise
             finally:
-                self._session.close()
+                self._connection.close()
             time.sleep(_PAUSE_S)
 
     def _time_ms(self, status: ClusterStatus) -> int:
@@ -218,7 +218,7 @@ class Job:
         key = JOBS + self._name
         revision = conditional.ABSENT if last is None else last.revision
         put = Put(key, jobs.encode(run), lease=lease)
-        return conditional.write(self._session, {key: revision}, put)
+        return conditional.write(self._connection, {key: revision}, put)
 
 
 def check_start_time(name: str, last: Run, now_ms: int, every_ms: int) -> None:

@@ -6,7 +6,7 @@ from raftd.client import calls
 from raftd.client.values import Event
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import conditional, keys
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.workloads import jobs
 from raftd.workloads.jobs import Run
 from raftd.workloads.keys import JOBS
@@ -16,15 +16,15 @@ class NotAJob(Failure):
     """A key below raftd/jobs/ does not contain the record of a job."""
 
 
-def last_run(session: Session, name: str) -> Run | None:
+def last_run(connection: NodeConnection, name: str) -> Run | None:
     """Return the job's last run, or None if it has never run or its key was deleted."""
-    event = conditional.last_change(session, JOBS + name)
+    event = conditional.last_change(connection, JOBS + name)
     return None if event is None else _run(name, event)
 
 
-def last_runs(session: Session, name: str, count: int) -> list[Run]:
+def last_runs(connection: NodeConnection, name: str, count: int) -> list[Run]:
     """Return up to `count` runs that are still in the key's history, newest first."""
-    history = session.do(calls.history(JOBS + name, prefix=False, before=None, limit=3 * count))
+    history = connection.do(calls.history(JOBS + name, prefix=False, before=None, limit=3 * count))
     runs: dict[str, Run] = {}
     for event in history.events:
         run = _run(name, event)
@@ -33,9 +33,9 @@ def last_runs(session: Session, name: str, count: int) -> list[Run]:
     return list(runs.values())[:count]
 
 
-def names(session: Session) -> list[str]:
+def names(connection: NodeConnection) -> list[str]:
     """Return the names of all jobs that have run."""
-    return list(keys.below(session, JOBS))
+    return list(keys.below(connection, JOBS))
 
 
 def _run(name: str, event: Event) -> Run | None:

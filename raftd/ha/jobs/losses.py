@@ -13,7 +13,7 @@ from raftd import job_host
 from raftd.boot_id import compact_boot_id
 from raftd.client.values import Item
 from raftd.ha.cluster import keys, node_calls
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.reports import ClusterStatus
 from raftd.workloads.jobs import Run, Sighting, why_lost
 from raftd.workloads.keys import BOOTS
@@ -29,12 +29,12 @@ def is_alive(run: Run) -> bool | None:
 class Losses:
     """Detects lost runs. It queries the cluster on demand and caches the result. Raises Failure."""
 
-    def __init__(self, session: Session) -> None:
-        self._session = session
+    def __init__(self, connection: NodeConnection) -> None:
+        self._connection = connection
 
     @cached_property
     def status(self) -> ClusterStatus:
-        return self._session.do(node_calls.status())
+        return self._connection.do(node_calls.status())
 
     def why(self, run: Run) -> str | None:
         """Return why the run is lost, or None if it has finished or may still be running."""
@@ -59,4 +59,4 @@ class Losses:
 
     @cached_property
     def _boots(self) -> dict[str, Item]:
-        return {item.key: item for item in keys.items(self._session, BOOTS)}
+        return {item.key: item for item in keys.items(self._connection, BOOTS)}

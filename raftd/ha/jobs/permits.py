@@ -21,7 +21,7 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.plain_files import remove, replace_file
 from raftd.ha.cluster import discovery
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.jobs.own_service import Cause
 from raftd.workloads.jobs import Run
 
@@ -53,8 +53,8 @@ class Start(NamedTuple):
 class Permits:
     """The permit of one job on this host."""
 
-    def __init__(self, session: Session, name: str) -> None:
-        self._session = session
+    def __init__(self, connection: NodeConnection, name: str) -> None:
+        self._connection = connection
         self._name = name
 
     def grant(self, last: Run | None) -> int:
@@ -99,7 +99,7 @@ class Permits:
         return last_id if 0 < left_ms <= VALID_MS else None
 
     def _socket(self) -> str:
-        return os.path.realpath(discovery.find(self._session.node, self._session.socket))
+        return os.path.realpath(discovery.find(self._connection.node, self._connection.socket))
 
     def _path(self, socket: str, kind: str) -> str:
         return f"{socket}.{kind}-{self._name}"

@@ -12,7 +12,7 @@ from pathlib import Path
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.programs import JOB_S, ProgramFailed, run
 from raftd.ha.cluster import records, survey
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.local.files import Files
 from raftd.ha.local.settings import are_addresses
 from raftd.ha.provision.own_files import OwnFiles
@@ -168,7 +168,7 @@ def _stop_former_addresses(plan: Plan) -> None:
 
 
 def holders_data(
-    session: Session, plan: Plan, safety: Safety, holder: Candidate, node: str
+    connection: NodeConnection, plan: Plan, safety: Safety, holder: Candidate, node: str
 ) -> list[str]:
     """Return the directories in which the holder keeps local data. `node` is this host's node.
 
@@ -181,26 +181,26 @@ def holders_data(
         for _ in polls(1.0 if plan.starts_agent else 0.1):
             if data := safety.inspect():
                 if plan.starts_agent:
-                    _wait_for_recorded_data(session, plan.unit, holder)
+                    _wait_for_recorded_data(connection, plan.unit, holder)
                 return data
-    return list(report(session, plan.unit, holder).local_data)
+    return list(report(connection, plan.unit, holder).local_data)
 
 
-def _wait_for_recorded_data(session: Session, name: str, holder: Candidate) -> None:
+def _wait_for_recorded_data(connection: NodeConnection, name: str, holder: Candidate) -> None:
     """Wait a limited time until the record protects a new holder's local data. If that risk is
     accepted, wait only for the holder's report, which the command on the next host prints."""
     with suppress(Failure):
         for _ in polls(_RECORD_S):
-            needs = records.read(session, name, stale=True).needs
+            needs = records.read(connection, name, stale=True).needs
             is_accepted = Risk.LOCAL_DATA in needs.accepted
-            if needs.local_data or (is_accepted and report(session, name, holder).local_data):
+            if needs.local_data or (is_accepted and report(connection, name, holder).local_data):
                 return
 
 
-def report(session: Session, name: str, host: Candidate) -> agents.Report:
+def report(connection: NodeConnection, name: str, host: Candidate) -> agents.Report:
     """Return the report of the agent for the unit `name` on `host`. It is empty if unknown."""
     with suppress(Failure):
-        return survey.reports(session, {name: [host]})[name, host.node]
+        return survey.reports(connection, {name: [host]})[name, host.node]
     return agents.Report()
 
 
@@ -213,7 +213,7 @@ def is_syncing(plan: Plan) -> bool:
     return False
 
 
-def settle(session: Session, plan: Plan, node: str) -> list[Candidate]:
+def settle(connection: NodeConnection, plan: Plan, node: str) -> list[Candidate]:
     """Wait until this host runs the set, is a standby, or reports a problem. Return the last known
     queue for the set's lock, even after a timeout. `node` is this host's node.
 
@@ -221,13 +221,13 @@ def settle(session: Session, plan: Plan, node: str) -> list[Candidate]:
     queue: list[Candidate] = []
     for elapsed_s in polls():
         with suppress(Failure):  # for example, during an election
-            queue = survey.units(session).get(plan.unit, [])
+            queue = survey.units(connection).get(plan.unit, [])
         own = next((candidate for candidate in queue if candidate.node == node), None)
         if own is None:
             continue
         if own.status is QueueStatus.UNFIT and elapsed_s < _FIRST_PROBE_S:
             continue
-        if plan.has_agent and not _has_adopted(session, plan, own):
+        if plan.has_agent and not _has_adopted(connection, plan, own):
             continue
         if own.cannot_start and plan.disks and not is_syncing(plan):
             continue  # Just after the import of a disk, its hosts have yet to reconnect.
@@ -241,7 +241,7 @@ def settle(session: Session, plan: Plan, node: str) -> list[Candidate]:
     return queue
 
 
-def _has_adopted(session: Session, plan: Plan, own: Candidate) -> bool:
+def _has_adopted(connection: NodeConnection, plan: Plan, own: Candidate) -> bool:
     """Return whether the reloaded agent uses the new settings, and has given up the addresses that
     left the set, so that another set can take them. `own` is the agent's place in the queue.
 
@@ -252,9 +252,9 @@ def _has_adopted(session: Session, plan: Plan, own: Candidate) -> bool:
     for unit in plan.names:  # A new unit for the same IP address needs some of the same locks.
         former_locks -= lock_names(unit)
     with suppress(Failure, ValueError):
-        queues = survey.locks(session)
+        queues = survey.locks(connection)
         held_locks = [lock for lock, queue in queues.items() if queue[0].lease == own.lease]
-        reported_units = report(session, plan.unit, own).units
+        reported_units = report(connection, plan.unit, own).units
         if not former_locks.isdisjoint([*held_locks, *reported_units]):
             return False
         agent_settings: object = json.loads(Files(plan.unit).state("settings"))

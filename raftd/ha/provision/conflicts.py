@@ -22,8 +22,8 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.base.margins import Margins
 from raftd.ha.cluster import survey
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.cluster.keys import below
-from raftd.ha.cluster.session import Session
 from raftd.ha.local.command import Command
 from raftd.ha.local.files import Files
 from raftd.ha.provision.plan import Membership, Plan, agent_unit, check_overlap
@@ -49,7 +49,7 @@ class ChildResult(NamedTuple):
     """The text that the child has written to standard error."""
 
 
-def check(session: Session, status: ClusterStatus, plan: Plan, *, probes: bool) -> None:
+def check(connection: NodeConnection, status: ClusterStatus, plan: Plan, *, probes: bool) -> None:
     """Raise Failure if the plan must not be applied. `status` is the cluster's status. With
     `probes`, also ask the network whether another host uses one of the new addresses."""
     name = plan.unit
@@ -57,11 +57,11 @@ def check(session: Session, status: ClusterStatus, plan: Plan, *, probes: bool) 
     if files.hold():
         refuse(f"{name} is in maintenance mode: first run `raftctl units resume {quote(name)}`")
     # The cluster records the disks that the service uses, so that no host starts it without them.
-    recorded_disks = below(session, disks_of(name))
+    recorded_disks = below(connection, disks_of(name))
     if lacking := disk_users.lacking(recorded_disks, disks_in(plan.members)):
         refuse(f"{name} could not start on this host: {disk_users.advice(name, lacking[0])}")
-    check_overlap(plan.names, _members_of_other_sets(session, name))
-    check_locks(plan, survey.locks(session))
+    check_overlap(plan.names, _members_of_other_sets(connection, name))
+    check_locks(plan, survey.locks(connection))
 
     new_addresses = [unit for unit in plan.names if ip_of(unit)]
     if plan.has_agent:
@@ -71,16 +71,16 @@ def check(session: Session, status: ClusterStatus, plan: Plan, *, probes: bool) 
         _check_members(status, {ip_of(unit) for unit in new_addresses})
         places = {unit: _place(unit) for unit in new_addresses}
         if probes:
-            _check_unused(session, places)
+            _check_unused(connection, places)
     _check_node_choice(name)
-    _check_lease(session, plan)
+    _check_lease(connection, plan)
 
 
-def _members_of_other_sets(session: Session, name: str) -> list[Membership]:
+def _members_of_other_sets(connection: NodeConnection, name: str) -> list[Membership]:
     """Return the cluster's elected units and the units that their agents report, except those of
     the set `name`."""
-    memberships = [Membership(root, root) for root in survey.units(session)]
-    for key, report in below(session, AGENTS).items():
+    memberships = [Membership(root, root) for root in survey.units(connection)]
+    for key, report in below(connection, AGENTS).items():
         root = key.rpartition("/")[0]  # The key is UNIT/LEASE.
         memberships += [Membership(root, unit) for unit in agents.decode(report).units]
     return [membership for membership in memberships if membership.root != name]
@@ -141,12 +141,12 @@ def _place(unit: str) -> Place:
     return place
 
 
-def _check_unused(session: Session, places: Mapping[str, Place]) -> None:
+def _check_unused(connection: NodeConnection, places: Mapping[str, Place]) -> None:
     """Refuse an address that responds on the network although no agent has asked for its lock.
     `places` has the place of each new raftd-address@ service."""
 
     def unclaimed(units: Collection[str]) -> list[str]:
-        claimed_locks = survey.locks(session)
+        claimed_locks = survey.locks(connection)
         return [unit for unit in units if lock_names(unit).isdisjoint(claimed_locks)]
 
     try:
@@ -189,15 +189,15 @@ def _check_node_choice(name: str) -> None:
         )
 
 
-def _check_lease(session: Session, plan: Plan) -> None:
+def _check_lease(connection: NodeConnection, plan: Plan) -> None:
     """Raise Failure if the node would reject the set's TTL or stop time. Only the node knows their
     limits, so this opens and closes a session with them, unless they are the defaults."""
     if plan.settings.margins == Margins():
         return
     margins = plan.settings.margins_for(plan.names)
     try:
-        with closing(Queue(plan.unit, session.node, session.socket)) as queue:
-            queue.try_session(margins.ttl_s, margins.term_s, session.seconds)
+        with closing(Queue(plan.unit, connection.node, connection.socket)) as queue:
+            queue.try_session(margins.ttl_s, margins.term_s, connection.seconds)
     except CallFailed as error:
         code = ExitCode.USAGE if isinstance(error, Invalid) else ExitCode.NO_QUORUM
         raise Failure(f"cannot get a lease for {plan.unit}: {error}", code) from None

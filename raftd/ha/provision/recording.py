@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 
 from raftd.ha.base.failure import refuse
 from raftd.ha.cluster import records
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.cluster.keys import below
-from raftd.ha.cluster.session import Session
 from raftd.ha.local.files import Files
 from raftd.ha.provision import effects
 from raftd.ha.provision.plan import Plan
@@ -21,12 +21,14 @@ from raftd.workloads.set_records import EXCLUSIVE, FENCE, Claimant, SetRecord
 class Recording:
     """Call `check` before the plan is applied. `accepted` are the risks on the command line."""
 
-    def __init__(self, session: Session, plan: Plan, graph: Graph, accepted: Sequence[str]) -> None:
-        self._session = session
+    def __init__(
+        self, connection: NodeConnection, plan: Plan, graph: Graph, accepted: Sequence[str]
+    ) -> None:
+        self._connection = connection
         self._plan = plan
         self._is_running = not graph[plan.unit].has_ended
         self.safety = Safety(plan.unit, plan.members, plan.settings, graph)
-        stored = records.read(session, plan.unit)
+        stored = records.read(connection, plan.unit)
         self.newly_accepted = sorted(set(accepted).difference(stored.needs.accepted))
         self._dropped = _dropped_items(plan)
         self.record = stored._replace(needs=stored.needs.accepting(accepted))
@@ -66,15 +68,15 @@ class Recording:
         """Return the records of the other sets, if this set has a disk to compare with them."""
         if not any(self.safety.setup.mounts.values()):
             return []
-        units = {key.rpartition("/")[0] for key in below(self._session, keys.SETS)}
-        return [records.read(self._session, unit) for unit in sorted(units - {self._plan.unit})]
+        units = {key.rpartition("/")[0] for key in below(self._connection, keys.SETS)}
+        return [records.read(self._connection, unit) for unit in sorted(units - {self._plan.unit})]
 
     def save_accepted(self) -> None:
         def accept(record: SetRecord) -> SetRecord:
             return record._replace(needs=record.needs.accepting(self.newly_accepted))
 
         if self.newly_accepted:
-            records.change(self._session, self._plan.unit, accept)
+            records.change(self._connection, self._plan.unit, accept)
 
     def remove_dropped(self) -> None:
         """Remove what the holder has dropped from the record. Its agent would do that too, but the
@@ -84,7 +86,7 @@ class Recording:
             return record._replace(needs=record.needs.without(self._dropped))
 
         if self._dropped:
-            records.change(self._session, self._plan.unit, drop)
+            records.change(self._connection, self._plan.unit, drop)
 
     def warnings(self, seen_data: Sequence[str], node: str) -> list[str]:
         """Say so if the set does not fail over automatically. `seen_data` is on `node`."""
@@ -100,7 +102,7 @@ class Recording:
     def explains(self, own: Candidate) -> bool:
         """Return whether this host is ineligible for a reason that does not make `add` fail."""
         # A new holder may have recorded its needs while this command was running.
-        record = records.read(self._session, self._plan.unit)
+        record = records.read(self._connection, self._plan.unit)
         lacking = vetoes.lacking_addresses(record, self.safety.setup)
         if any(own.state.endswith(message) for message in lacking):
             return True

@@ -10,8 +10,8 @@ from raftd.client.values import Compare, Put
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.cluster import conditional, node_calls, survey
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.cluster.keys import below
-from raftd.ha.cluster.session import Session
 from raftd.ha.cluster.survey import Survey
 from raftd.ha.local import settings
 from raftd.ha.local.files import Files
@@ -31,28 +31,30 @@ _NOTICE_S = 8.0
 """A removed node may learn of its removal only when it misses the leader and asks the others."""
 
 
-def cluster_status(session: Session) -> ClusterStatus:
+def cluster_status(connection: NodeConnection) -> ClusterStatus:
     """Return the status if the cluster has a quorum, or if this node has been removed from it.
     Otherwise, raise Failure."""
     try:
-        survey.units(session)  # This read needs a quorum, whereas the status does not.
+        survey.units(connection)  # This read needs a quorum, whereas the status does not.
     except Failure as failure:
         if failure.code in {ExitCode.NO_QUORUM, ExitCode.REFUSED}:
-            session.close()  # a response may still be in flight
+            connection.close()  # a response may still be in flight
             for _ in polls(_NOTICE_S):
-                status = session.do(node_calls.status())
+                status = connection.do(node_calls.status())
                 if status.removed:
                     return status
         raise
-    return session.do(node_calls.status())
+    return connection.do(node_calls.status())
 
 
 class Removal:
     """The removal of the set of the elected unit `name` from this host. Call `check`, and then
     `apply`. `status` is the cluster's status."""
 
-    def __init__(self, session: Session, status: ClusterStatus, name: str, graph: Graph) -> None:
-        self._session = session
+    def __init__(
+        self, connection: NodeConnection, status: ClusterStatus, name: str, graph: Graph
+    ) -> None:
+        self._connection = connection
         self._name = name
         self._graph = graph
         self._node = status.node
@@ -90,8 +92,8 @@ class Removal:
             self._check_on_removed_host()
             return
         name = self._name
-        cluster = Survey(self._session)
-        if self._files.hold() or cluster.is_held(name) or name in below(self._session, HOLDS):
+        cluster = Survey(self._connection)
+        if self._files.hold() or cluster.is_held(name) or name in below(self._connection, HOLDS):
             refuse(f"{name} is in maintenance mode: first run `raftctl units resume {quote(name)}`")
         other_hosts = self._other_hosts(cluster)
         if other_hosts and self._is_holder(cluster):
@@ -247,7 +249,7 @@ class Removal:
         name = self._name
         has_requested_move = False
         for _ in polls():
-            cluster = Survey(self._session)
+            cluster = Survey(self._connection)
             if not self._other_hosts(cluster):
                 return
             if not self._is_holder(cluster):
@@ -276,13 +278,13 @@ class Removal:
             survey.is_queued(name, successor),
         ]
         request = Put(MOVES + name, successor.node)
-        return conditional.write(self._session, {}, request, only_if=conditions)
+        return conditional.write(self._connection, {}, request, only_if=conditions)
 
     def _forget_if_last(self) -> None:
         """Wait a limited time until this host has left the queue for the set's lock. If no other
         host is in the queue, delete the cluster's records of the set."""
         for _ in polls():  # A killed agent stays in the queue until its lease expires.
-            queue = survey.units(self._session).get(self._name, [])
+            queue = survey.units(self._connection).get(self._name, [])
             if not queue:
                 try:
                     self._forget()
@@ -296,6 +298,6 @@ class Removal:
     def _forget(self) -> None:
         """Delete the set's records. Its needs and its claim stay if an absent host may still have
         the set, or if a later `units add` on another host would otherwise use outdated data."""
-        self.local_data = survey.pinned_data(self._session, self._name)
+        self.local_data = survey.pinned_data(self._connection, self._name)
         keeps_needs = bool(self.unreachable or self.local_data)
-        survey.forget(self._session, self._name, keeps_needs=keeps_needs)
+        survey.forget(self._connection, self._name, keeps_needs=keeps_needs)

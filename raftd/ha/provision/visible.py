@@ -12,7 +12,7 @@ from typing import Any
 
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import node_calls, survey
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.local import settings
 from raftd.ha.local.settings import Settings
 from raftd.workloads.agents import Report
@@ -27,12 +27,12 @@ def is_private(name: str) -> bool:
     return os.path.lexists(path) and not os.access(path, os.R_OK) and os.geteuid() != 0
 
 
-def reported_settings(session: Session, name: str) -> Settings | None:
+def reported_settings(connection: NodeConnection, name: str) -> Settings | None:
     """Return the settings that this host's agent reports, or None if they are unknown."""
     with suppress(Failure, ValueError):
-        node = session.do(node_calls.status()).node
-        queue = survey.units(session, stale=True).get(name, [])
-        report = survey.reports(session, {name: queue}).get((name, node))
+        node = connection.do(node_calls.status()).node
+        queue = survey.units(connection, stale=True).get(name, [])
+        report = survey.reports(connection, {name: queue}).get((name, node))
         if report is not None and report.in_effect:
             return _from_report(report)
     return None

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Sequence
 from enum import Enum, auto
 
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.reboot import turns
 from raftd.ha.reboot.this_host import Postponed, RebootHost
 from raftd.ha.systemd.unit import Unit
@@ -30,18 +30,18 @@ class Comeback(Enum):
     FAILED = auto()
 
 
-def record(session: Session, host: RebootHost, turn: Turn) -> None:
+def record(connection: NodeConnection, host: RebootHost, turn: Turn) -> None:
     """Store the services that must come back in the turn. Raises Postponed, Failure."""
     services = _expected(host.units(["*.service"]), host.elected_units(), host.monotonic())
-    if turns.update(session, turn, lambda latest: latest._replace(services=services)) is None:
+    if turns.update(connection, turn, lambda latest: latest._replace(services=services)) is None:
         raise Postponed("this host's turn has been ended")
 
 
-def wait(session: Session, host: RebootHost, turn: Turn) -> None:
+def wait(connection: NodeConnection, host: RebootHost, turn: Turn) -> None:
     """Wait until the turn's services have come back.
 
     Raises Failure if one has failed or keeps restarting, and Postponed if one is still starting."""
-    end_s = host.monotonic() + STABLE_S + session.seconds
+    end_s = host.monotonic() + STABLE_S + connection.seconds
     while True:
         pending = _pending(host, turn.services)
         is_decided = all(state is Comeback.FAILED for state in pending.values())
@@ -51,7 +51,7 @@ def wait(session: Session, host: RebootHost, turn: Turn) -> None:
 
     failed = tuple(name for name, state in pending.items() if state is not Comeback.STARTING)
     if failed != turn.failed:
-        turns.update(session, turn, lambda latest: latest._replace(failed=failed))
+        turns.update(connection, turn, lambda latest: latest._replace(failed=failed))
     if failed:
         raise Failure(describe_failed(turn._replace(failed=failed)))
     if pending:

@@ -12,7 +12,7 @@ from raftd.client import calls
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import findings, lease_calls, node_calls
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.local.files import Files
 from raftd.ha.reboot import comeback, turns
 from raftd.ha.reboot.steps import problem, wait_until_none, why_unsafe_to_stop
@@ -29,7 +29,7 @@ ABSENCE_S = 5.0
 """A service on this host must tolerate the absence of its node for at least this long."""
 
 
-def restart_node(session: Session, host: RebootHost, unit: str) -> str:
+def restart_node(connection: NodeConnection, host: RebootHost, unit: str) -> str:
     """Restart the systemd unit of the node, and return the node's name when the node works again.
 
     Raises Postponed if it is not this host's turn, and Failure."""
@@ -38,29 +38,29 @@ def restart_node(session: Session, host: RebootHost, unit: str) -> str:
     if host.is_stopping():
         raise Failure("refused: this host is shutting down", ExitCode.REFUSED)
     try:
-        name, lease = _take_turn(session, host)
+        name, lease = _take_turn(connection, host)
     except Postponed:
         host.unlock()  # If this host has just rebooted, its timer needs the lock to end that turn.
         raise
     try:
         # Check again, because a slow node may have reported the result of an earlier examination.
-        before = wait_until_none(session, host, why_unsafe_to_stop)
+        before = wait_until_none(connection, host, why_unsafe_to_stop)
         comeback.check(before, host, reboots=False)
-        _check_services(session)
+        _check_services(connection)
     except BaseException:
-        _release(session, lease)
+        _release(connection, lease)
         raise
-    session.close()
+    connection.close()
     host.restart(unit)
-    _wait_for_recovery(session, host, unit, with_ports=_port_problem(before) is None)
-    _release(session, lease)
+    _wait_for_recovery(connection, host, unit, with_ports=_port_problem(before) is None)
+    _release(connection, lease)
     return name
 
 
-def _take_turn(session: Session, host: RebootHost) -> tuple[str, int]:
+def _take_turn(connection: NodeConnection, host: RebootHost) -> tuple[str, int]:
     """Return the name of the node and the lease of its turn."""
-    before = turns.read(session)
-    status = session.do(node_calls.status())
+    before = turns.read(connection)
+    status = connection.do(node_calls.status())
     is_retry = before is not None and (before.node, before.boot) == (status.node, NO_BOOT)
     if before is not None and turns.is_in_use(before, status) and not is_retry:
         raise Postponed(turns.describe(before, status))
@@ -70,20 +70,21 @@ def _take_turn(session: Session, host: RebootHost) -> tuple[str, int]:
             raise Postponed(findings.message(finding))
     comeback.check(status, host, reboots=False)
     name, now_ms = status.node, turns.agreed_ms(status, int(host.time() * 1000))
-    lease = session.do(calls.grant(TURN_S)).id
+    lease = connection.do(calls.grant(TURN_S)).id
     # With `drained`, a `raftctl reboot` that finds this turn releases it without an undrain.
-    if not turns.take(session, before, Turn(name, NO_BOOT, drained=True, since_ms=now_ms), lease):
-        _release(session, lease)
+    turn = Turn(name, NO_BOOT, drained=True, since_ms=now_ms)
+    if not turns.take(connection, before, turn, lease):
+        _release(connection, lease)
         raise Postponed("another host took the turn first")
     return name, lease
 
 
-def _release(session: Session, lease: int) -> None:
+def _release(connection: NodeConnection, lease: int) -> None:
     with suppress(Failure):  # the lease then expires
-        session.do(calls.revoke(lease))
+        connection.do(calls.revoke(lease))
 
 
-def _check_services(session: Session) -> None:
+def _check_services(connection: NodeConnection) -> None:
     """Raise Failure if a service that runs here would lose its lock during the restart.
 
     A direct lease is never at risk: the node extends it by the grace period before it stops."""
@@ -93,13 +94,13 @@ def _check_services(session: Session) -> None:
         if saved_lease is None or not files.permits() or files.hold() is not None:
             continue
         is_short = saved_lease.margins.ttl_s - saved_lease.margins.term_s < ABSENCE_S
-        if is_short and not _is_direct(session, saved_lease.lease):
+        if is_short and not _is_direct(connection, saved_lease.lease):
             message = f"refused: {name} runs on this host, and its ttl is too short for a restart"
             raise Failure(f"{message} of the node: run `raftctl drain` first", ExitCode.REFUSED)
 
 
-def _is_direct(session: Session, lease_id: int) -> bool:
-    lease = session.do(lease_calls.leases(stale=True)).get(lease_id)
+def _is_direct(connection: NodeConnection, lease_id: int) -> bool:
+    lease = connection.do(lease_calls.leases(stale=True)).get(lease_id)
     return lease is not None and bool(lease.direct)
 
 
@@ -111,19 +112,21 @@ def _port_problem(status: ClusterStatus) -> str | None:
     return None
 
 
-def _wait_for_recovery(session: Session, host: RebootHost, unit: str, *, with_ports: bool) -> None:
+def _wait_for_recovery(
+    connection: NodeConnection, host: RebootHost, unit: str, *, with_ports: bool
+) -> None:
     end = host.monotonic() + RECOVERY_S
     while True:
         try:
-            turns.read(session)  # only a node that has caught up can serve this read
-            wait_until_none(session, host, problem)
+            turns.read(connection)  # only a node that has caught up can serve this read
+            wait_until_none(connection, host, problem)
             if with_ports:
-                wait_until_none(session, host, _port_problem)
+                wait_until_none(connection, host, _port_problem)
         except Failure as failure:
             if host.monotonic() >= end:
                 why = str(failure).removeprefix("refused: ")
                 raise Failure(f"{unit} was restarted, but is not healthy: {why}") from None
-            session.close()
+            connection.close()
             host.sleep(1.0)
         else:
             return

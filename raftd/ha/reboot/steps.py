@@ -14,7 +14,7 @@ from raftd.client import calls
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.cluster import findings, node_calls
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.reboot import comeback, host_services, turns, work
 from raftd.ha.reboot.this_host import CHECKS, Postponed, RebootHost
 from raftd.reports import ClusterStatus
@@ -39,7 +39,7 @@ class OnLocalData(Enum):
 class Steps:
     def __init__(
         self,
-        session: Session,
+        connection: NodeConnection,
         host: RebootHost,
         drain: Callable[[], object],
         undrain: Callable[[], object],
@@ -48,7 +48,7 @@ class Steps:
     ) -> None:
         """`say` reports progress. It takes an event name for programs and a message for people."""
         self._on_local_data = on_local_data
-        self._session = session
+        self._connection = connection
         self._host = host
         self._drain = drain
         self._undrain = undrain
@@ -59,7 +59,7 @@ class Steps:
 
         `why_not` returns why this host should not reboot now, or None."""
         self._lock()
-        turn = turns.read(self._session)
+        turn = turns.read(self._connection)
         status = self._status()
         name = status.node
         if turn is not None and turn.node == name and turn.boot != self._host.boot_id():
@@ -92,7 +92,7 @@ class Steps:
         """Release this host's turn after its reboot, even if its services or health checks fail.
 
         Raises Postponed, Failure."""
-        ours, theirs = _ours_and_theirs(turns.read(self._session), self._status())
+        ours, theirs = _ours_and_theirs(turns.read(self._connection), self._status())
         if theirs is not None:
             refuse(f"refused: run this command on {theirs.node}, which has the turn to reboot")
         if ours is None:
@@ -101,7 +101,7 @@ class Steps:
         if ours.boot in {self._host.boot_id(), NO_BOOT}:
             refuse(f"refused: {ours.node} has the turn, but has not rebooted since it took it")
         self._lock()  # only now, because a command that waits for the turn keeps the lock
-        wait_until_none(self._session, self._host, problem)
+        wait_until_none(self._connection, self._host, problem)
         self._release(ours)
         self._say("continues", f"{ours.node} has released its turn: the next host may reboot")
 
@@ -113,8 +113,8 @@ class Steps:
         """Check this host's health after its reboot, and release the turn.
 
         The node has already caught up, because it was able to read the turn."""
-        wait_until_none(self._session, self._host, problem)
-        host_services.wait(self._session, self._host, turn)
+        wait_until_none(self._connection, self._host, problem)
+        host_services.wait(self._connection, self._host, turn)
         if (failure := self._host.failing_check()) is not None:
             message = f"{failure}: no other host may reboot until all checks in {CHECKS} pass"
             raise Failure(message, ExitCode.FAILED)
@@ -126,14 +126,14 @@ class Steps:
 
         `before` is the turn that the key contained when it was read, if any."""
         comeback.check(self._status(), self._host, reboots=True)
-        status = wait_until_none(self._session, self._host, why_unsafe_to_stop)
+        status = wait_until_none(self._connection, self._host, why_unsafe_to_stop)
         findings.refuse_if_blocked(status, Effect.REFUSES_SWITCHOVER)
         self._check_idle(name)
         own = status.member(name)
         drained = own is not None and bool(own.drained)
         wanted = Turn(name, self._host.boot_id(), drained, self._now_ms(status))
-        turns.take(self._session, before, wanted)
-        turn = turns.read(self._session)
+        turns.take(self._connection, before, wanted)
+        turn = turns.read(self._connection)
         if turn is None or turn.node != name:
             self._host.allow_installing()
             raise Postponed("another host took the turn first")
@@ -145,11 +145,11 @@ class Steps:
         may_be_stopping = False
         try:
             # A member may have failed since the check that preceded taking the turn.
-            wait_until_none(self._session, self._host, why_unsafe_to_stop)
+            wait_until_none(self._connection, self._host, why_unsafe_to_stop)
             self._check_idle(turn.node)
             self._drain()
             self._check_idle(turn.node)  # a job may have begun, or a standby failed
-            host_services.record(self._session, self._host, turn)
+            host_services.record(self._connection, self._host, turn)
             self._say("reboots", f"rebooting {turn.node}")
             may_be_stopping = True
             self._host.reboot()
@@ -163,7 +163,7 @@ class Steps:
 
     def _check_idle(self, name: str) -> None:
         """Raise Postponed if a reboot would interrupt work. Otherwise, keep dpkg from starting."""
-        reason = next(work.unfinished(self._session, self._host, name), None)
+        reason = next(work.unfinished(self._connection, self._host, name), None)
         if not reason:
             reason = self._why_blocked(name)
         if reason:
@@ -195,20 +195,20 @@ class Steps:
         if self._on_local_data is OnLocalData.REFUSE:
             raise Failure(f"refused: {reason}", ExitCode.REFUSED)
         boot = self._host.boot_id().replace("-", "")
-        self._session.do(calls.put(f"{BLOCKED_REBOOTS}{name}", boot, None))
+        self._connection.do(calls.put(f"{BLOCKED_REBOOTS}{name}", boot, None))
         return reason
 
     def _release(self, turn: Turn) -> None:
         # An administrator may have drained the host since `turn` was read.
-        latest = turns.read(self._session, stale=True)
+        latest = turns.read(self._connection, stale=True)
         if latest is not None and (latest.node, latest.boot) == (turn.node, turn.boot):
             turn = latest
         if not turn.drained:
             self._undrain()
-        turns.release(self._session, turn)
+        turns.release(self._connection, turn)
 
     def _status(self) -> ClusterStatus:
-        return self._session.do(node_calls.status())
+        return self._connection.do(node_calls.status())
 
     def _now_ms(self, status: ClusterStatus) -> int:
         return turns.agreed_ms(status, int(self._host.time() * 1000))
@@ -225,12 +225,12 @@ def _ours_and_theirs(turn: Turn | None, status: ClusterStatus) -> tuple[Turn | N
 
 
 def wait_until_none(
-    session: Session, host: RebootHost, find: Callable[[ClusterStatus], str | None]
+    connection: NodeConnection, host: RebootHost, find: Callable[[ClusterStatus], str | None]
 ) -> ClusterStatus:
     """Poll until `find` reports no problem, and return that status. Raises Failure on timeout."""
-    end = host.monotonic() + session.seconds
+    end = host.monotonic() + connection.seconds
     while True:
-        status = session.do(node_calls.status())
+        status = connection.do(node_calls.status())
         if (reason := find(status)) is None:
             return status
         if host.monotonic() >= end:

@@ -11,7 +11,7 @@ from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import conditional
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.reports import ClusterStatus
 from raftd.workloads import clocks, reboots
 from raftd.workloads.keys import REBOOT
@@ -20,11 +20,11 @@ from raftd.workloads.reboots import Turn
 FREE_IT = f"run `raftctl kv delete {REBOOT}` to let other hosts reboot"
 
 
-def read(session: Session, *, stale: bool = False) -> Turn | None:
+def read(connection: NodeConnection, *, stale: bool = False) -> Turn | None:
     """Return the current turn, or None if no host has it. Raises Failure.
 
     Unless the read is `stale`, this node has then applied everything committed before the call."""
-    written = conditional.last_change(session, REBOOT, stale=stale)
+    written = conditional.last_change(connection, REBOOT, stale=stale)
     if written is None:
         return None
     try:
@@ -34,41 +34,43 @@ def read(session: Session, *, stale: bool = False) -> Turn | None:
         raise Failure(message, ExitCode.REFUSED) from None
 
 
-def take(session: Session, before: Turn | None, turn: Turn, lease: int | None = None) -> bool:
+def take(
+    connection: NodeConnection, before: Turn | None, turn: Turn, lease: int | None = None
+) -> bool:
     """Take the turn. Return False if it has changed since it was `before`. Raises Failure."""
     revision = conditional.ABSENT if before is None else before.revision
     put = Put(REBOOT, reboots.encode(turn), lease=lease)
-    return conditional.write(session, {REBOOT: revision}, put)
+    return conditional.write(connection, {REBOOT: revision}, put)
 
 
-def keep_drained(session: Session, node: str) -> None:
+def keep_drained(connection: NodeConnection, node: str) -> None:
     """Record that the node stays drained after its turn, if it has the turn. Raises Failure."""
     try:
-        turn = read(session, stale=True)  # a drain does not need a quorum otherwise
+        turn = read(connection, stale=True)  # a drain does not need a quorum otherwise
     except Failure:
         return  # No host can finish a turn that is invalid.
     if turn is None or turn.node != node or turn.drained:
         return
-    if not take(session, turn, turn._replace(drained=True)):
+    if not take(connection, turn, turn._replace(drained=True)):
         message = f"the reboot of {node} has just finished, which may have undrained it"
         raise Failure(f"{message}: repeat the command", ExitCode.REFUSED)
 
 
-def update(session: Session, turn: Turn, change: Callable[[Turn], Turn]) -> Turn | None:
+def update(connection: NodeConnection, turn: Turn, change: Callable[[Turn], Turn]) -> Turn | None:
     """Change a turn, keeping concurrent changes such as a drain. Return the changed turn, or None
     if the turn has ended. Raises Failure."""
     while True:
-        latest = read(session)
+        latest = read(connection)
         if latest is None or (latest.node, latest.boot) != (turn.node, turn.boot):
             return None
         changed = change(latest)
-        if changed == latest or take(session, latest, changed):
+        if changed == latest or take(connection, latest, changed):
             return changed
 
 
-def release(session: Session, turn: Turn) -> None:
+def release(connection: NodeConnection, turn: Turn) -> None:
     """Release the turn, unless it has changed since it was read. Raises Failure."""
-    conditional.write(session, {REBOOT: turn.revision}, Delete(REBOOT))
+    conditional.write(connection, {REBOOT: turn.revision}, Delete(REBOOT))
 
 
 def describe(turn: Turn, status: ClusterStatus) -> str:
@@ -103,10 +105,10 @@ def agreed_ms(status: ClusterStatus, own_ms: int) -> int:
     return clocks.agreed_ms(own_ms, (member.clock_ms for member in status.members))
 
 
-def with_warning(session: Session, status: ClusterStatus, own_ms: int) -> ClusterStatus:
+def with_warning(connection: NodeConnection, status: ClusterStatus, own_ms: int) -> ClusterStatus:
     """Return the status, with a warning added to a member that has had the turn for too long."""
     try:
-        turn = read(session, stale=True)
+        turn = read(connection, stale=True)
     except Failure:
         return status
     now_ms = agreed_ms(status, own_ms)

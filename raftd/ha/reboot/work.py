@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from raftd.ha.cluster import survey
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.jobs import history, losses
 from raftd.ha.reboot.this_host import RebootHost
 from raftd.ha.systemd.properties import Properties
@@ -20,16 +20,16 @@ from raftd.workloads.status import QueueStatus
 _ONCE = re.compile(r"raftctl\b.* once ")
 
 
-def unfinished(session: Session, host: RebootHost, node: str) -> Iterator[str]:
+def unfinished(connection: NodeConnection, host: RebootHost, node: str) -> Iterator[str]:
     """Yield a message for each inhibitor lock, job or service that blocks a reboot.
 
     A job that requested the reboot itself is ignored. Raises Postponed, Failure."""
     if (listed := host.inhibitors()) is not None:
         yield from _inhibitors(listed)
-    for name in (*_services(host.busy_services()), *_commands(session)):
+    for name in (*_services(host.busy_services()), *_commands(connection)):
         yield f"the job {name} is running on this host"
     # A standby's fault may show only when the drain makes it start the service.
-    for unit, queue in survey.units(session).items():
+    for unit, queue in survey.units(connection).items():
         holder = queue[0].status
         is_down = not (holder.is_running or holder.is_held or holder is QueueStatus.PART)
         if is_down and any(
@@ -58,26 +58,26 @@ def _services(busy: list[Properties]) -> Iterator[str]:
             yield service["Id"]
 
 
-def running_jobs(session: Session, node: str, now_ms: int) -> Iterator[tuple[str, Run]]:
+def running_jobs(connection: NodeConnection, node: str, now_ms: int) -> Iterator[tuple[str, Run]]:
     """Yield the jobs that run on the node's host according to their records, with their runs.
 
     A job that has started this process is omitted. Raises Failure."""
-    known = losses.Losses(session)
-    for name, run in _open_runs(session):
+    known = losses.Losses(connection)
+    for name, run in _open_runs(connection):
         awaits_result = bool(run.process or run.service)
         if run.node == node and awaits_result and not known.why(run) and is_running(run, now_ms):
             yield name, run
 
 
-def _commands(session: Session) -> Iterator[str]:
-    return (name for name, run in _open_runs(session) if run.process and losses.is_alive(run))
+def _commands(connection: NodeConnection) -> Iterator[str]:
+    return (name for name, run in _open_runs(connection) if run.process and losses.is_alive(run))
 
 
-def _open_runs(session: Session) -> Iterator[tuple[str, Run]]:
+def _open_runs(connection: NodeConnection) -> Iterator[tuple[str, Run]]:
     """Yield the last run of each job if it has no result, unless it has started this process."""
-    for name in history.names(session):
+    for name in history.names(connection):
         try:
-            run = history.last_run(session, name)
+            run = history.last_run(connection, name)
         except history.NotAJob:
             continue
         if run is not None and run.result is None and not _is_own(run):

@@ -15,7 +15,7 @@ import pytest
 
 from raftd.client.calls import Call
 from raftd.ha.base.exit_codes import ExitCode
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.jobs import permits
 from raftd.ha.jobs.claims import Skip
 from tests.compatibility.upgrade import history
@@ -61,21 +61,21 @@ def old_claims(tmp_path_factory):
     return claims
 
 
-class OldSession:
-    """What the claim code of 0.7.0 needs of a session. It passes each call to a current one."""
+class OldConnection:
+    """What the claim code of 0.7.0 needs of a connection. It passes each call on."""
 
     timeout = None
     timeout_ms = 1000
     seconds = 1.0
 
-    def __init__(self, session):
-        self._session = session
+    def __init__(self, connection):
+        self._connection = connection
 
     def call(self, method, parameters, **_):
-        return self._session.do(Call(method, parameters, dict))
+        return self._connection.do(Call(method, parameters, dict))
 
     def close(self):
-        self._session.close()
+        self._connection.close()
 
 
 class Hosts:
@@ -102,7 +102,7 @@ class Hosts:
         self._host = host
         invocation = self._service.begin(by_timer=by_timer)
         if host == OLD_HOST:
-            job = self._old_claims.Job(OldSession(Session()), "backup", 20 * HOUR_MS)
+            job = self._old_claims.Job(OldConnection(NodeConnection()), "backup", 20 * HOUR_MS)
             has_run = job.claim(f"{invocation}.", retries=self._retries) is None
             if result is not None:
                 job.end(f"{invocation}.", result)
@@ -148,7 +148,8 @@ def test_each_scheduled_run_happens_once(raftctl, store, old_claims, monkeypatch
             host = rng.choice(NEW_HOSTS)
             assert hosts.permit(host) == 0
             assert hosts.start(host, rng.choice(["success", "timeout"]))
-            assert old_claims.last_run(OldSession(Session()), "backup").id == store.record()["run"]
+            last_run = old_claims.last_run(OldConnection(NodeConnection()), "backup")
+            assert last_run.id == store.record()["run"]
             extra_runs += 1
         store.clock.ms = scheduled_ms - MINUTE_MS
         if rng.random() < 0.3:
@@ -183,7 +184,7 @@ class MixedLab(Lab):
         job = super()._job()
         if not self._host.name.startswith("old"):
             return job
-        old = self._old_claims.Job(OldSession(self), "backup", self._every_ms)
+        old = self._old_claims.Job(OldConnection(self), "backup", self._every_ms)
         claim = old.claim
         old.claim = lambda run: (last := claim(run)) and Skip(last)
         return old

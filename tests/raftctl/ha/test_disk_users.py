@@ -7,7 +7,7 @@ import pytest
 
 from raftctl.parsing.completion import _disk_users
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.disk import copy as copies
 from raftd.ha.disk import separating, users
 from raftd.ha.disk.clock import Clock
@@ -41,8 +41,8 @@ def cluster(daemon, tmp_path, monkeypatch):
 
 @pytest.fixture
 def store():
-    yield Store(session := Session(), "shop", Clock())
-    session.close()
+    yield Store(connection := NodeConnection(), "shop", Clock())
+    connection.close()
 
 
 def report(cluster, value):
@@ -90,9 +90,9 @@ def test_separate_keeps_the_entry_if_it_is_in_use_or_the_command_fails(
 def test_the_entry_outlasts_the_service_but_not_the_disk(raftctl, cluster, store):
     cluster.units, cluster.keys[keys.SERVICES + APP] = {}, "{}"
     assert raftctl("units", "forget", "app").code == 0
-    assert _disk_users(store.session, "a") == [APP]
+    assert _disk_users(store.connection, "a") == [APP]
     with pytest.raises(Failure, match="--disk shop`"):
-        conflicts.check(store.session, {}, SimpleNamespace(unit=APP, members=[]), probes=False)
+        conflicts.check(store.connection, {}, SimpleNamespace(unit=APP, members=[]), probes=False)
     cluster.keys[KEY] = disks.encode(RECORD._replace(hosts=("a", "b"), copies=()))
     cluster.keys[f"{keys.REPLICAS}shop/node1"] = "{}"
     assert raftctl("disks", "remove", "shop", "--yes").code == 0

@@ -59,7 +59,7 @@ def test_a_reboot_waits_for_a_cron_job_on_this_host(cluster, raftctl, monkeypatc
 
 
 def test_a_service_that_is_down_after_the_drain_postpones_the_reboot(cluster, raftctl, monkeypatch):
-    def units(_session, *, stale=False):
+    def units(_connection, *, stale=False):
         queue = [Candidate(node, 1, state, 0) for node, state in states.items()]
         return {"a.service": queue} if "drain" in cluster.done and not stale else {}
 

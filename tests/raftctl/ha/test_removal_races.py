@@ -6,7 +6,7 @@ import pytest
 
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.provision import removing
 from raftd.workloads.keys import (
     DRAINED,
@@ -51,7 +51,7 @@ def store(own, fake_node, monkeypatch):
 
 
 def remove(unit):
-    removing.Removal(Session(), canned.decoded(canned.healthy()), unit, graph()).apply()
+    removing.Removal(NodeConnection(), canned.decoded(canned.healthy()), unit, graph()).apply()
 
 
 def elect(store):

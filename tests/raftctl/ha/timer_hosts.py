@@ -64,7 +64,7 @@ class Start:
 
 
 class Lab:
-    """Also serves as the session, and as the module `time` of the current host."""
+    """Also serves as the connection, and as the module `time` of the current host."""
 
     node = socket = timeout = None
 

@@ -56,7 +56,7 @@ def shown(world, monkeypatch):
         assert not found.more
         return found.events
 
-    def history(_session, key, *, prefix):
+    def history(_connection, key, *, prefix):
         for each in world.do(partial(read, key)):
             text = (each.value or b"").decode()
             origin = (each.revision, each.time_ms, each.node)

@@ -6,7 +6,7 @@ import json
 import pytest
 
 from raftd.ha.base.exit_codes import ExitCode
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.storage.backup import Backup
 from tests.support import canned
 
@@ -30,7 +30,7 @@ def test_a_stale_backup_is_marked_and_fails_unless_it_was_requested(
 ):
     fake_node.answers["Take"] = {"snapshot": ABOUT._asdict(), "stale_reason": reason}
     replies = [{"snapshot": ABOUT._asdict()}, {"data": canned.base64(DATA)}]
-    monkeypatch.setattr(Session, "stream", lambda _, call: map(call.answer, replies))
+    monkeypatch.setattr(NodeConnection, "stream", lambda _, call: map(call.answer, replies))
     file = str(tmp_path / "backup")
     saved = raftctl("snapshot", "save", file, *options, "-o", "json")
     assert (saved.code, "may be stale" in saved.err) == (code, is_stale)

@@ -8,7 +8,7 @@ import pytest
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.worker import Worker
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.disk import copy as copies
 from raftd.ha.disk import device_names, directory, drbd, nfs, release
 from raftd.ha.local import files
@@ -128,7 +128,7 @@ def host(tmp_path, monkeypatch):
     monkeypatch.setattr(drbd, "LOCKS", str(tmp_path))
     monkeypatch.setattr(files, "TOP", str(tmp_path))
     monkeypatch.setattr(nfs, "TOP", str(tmp_path))
-    monkeypatch.setattr(Session, "do", fake.do)
+    monkeypatch.setattr(NodeConnection, "do", fake.do)
     monkeypatch.setattr(subprocess, "Popen", fake.start)
     monkeypatch.setattr(release, "kill_users", lambda *_: fake.commands.append("kill"))
     monkeypatch.setattr(directory, "fill", lambda *_: fake.commands.append("mke2fs"))

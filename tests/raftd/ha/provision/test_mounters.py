@@ -4,7 +4,7 @@ import pytest
 
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.provision.removing import Removal
 from tests.raftd.ha.provision.setups import DISK
 from tests.raftd.ha.unit_graph import APP, BOOT, graph
@@ -35,7 +35,7 @@ def removal(*facts):
     units = graph(*USERS, *facts)
     units.units[MOUNT] = units[MOUNT]._replace(what="/dev/sdb1" if SHARED in facts else "")
     status = canned.decoded(canned.healthy() | {"node": "node2", "removed": True})
-    return Removal(Session(), status, APP, units)
+    return Removal(NodeConnection(), status, APP, units)
 
 
 @pytest.mark.parametrize("case", CASES)

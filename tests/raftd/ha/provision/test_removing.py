@@ -4,7 +4,7 @@ import pytest
 
 from raftd.client.blocking import BlockingNetwork
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.local.files import Files
 from raftd.ha.provision import removing
 from raftd.ha.provision.own_files import OwnFiles
@@ -36,7 +36,7 @@ def enqueue(store, unit, states):
 
 def remove(unit):
     """Remove the unit from node1."""
-    removing.Removal(Session(), canned.decoded(canned.healthy()), unit, graph()).apply()
+    removing.Removal(NodeConnection(), canned.decoded(canned.healthy()), unit, graph()).apply()
 
 
 def test_the_holder_of_an_address_requests_a_move_to_its_standby(store):

@@ -8,7 +8,7 @@ import pytest
 from raftctl.commands.ha import units_add
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.local.files import Files
 from raftd.ha.provision import adding, effects, own_files, plan, trials
 from tests.raftd.ha.provision.setups import apply, ask, elected, running
@@ -43,12 +43,14 @@ def run(own, monkeypatch):
 
     def run(command, *options):
         given = command.make_context("units", ["app", *options]).params
-        command.callback.__wrapped__(Session(), **given)
+        command.callback.__wrapped__(NodeConnection(), **given)
 
     secrets = dict.fromkeys(("notify", "preflight", "command"), ": s3cret")
     times = {"ttl": "40", "stop_time": "5", "grace": "1m"}
     apply(own, ask("app 192.0.2.10/24", fence=True, exclusive=True, **times, **secrets))
-    monkeypatch.setattr(Session, "do", lambda _, call: call.answer({"status": canned.healthy()}))
+    monkeypatch.setattr(
+        NodeConnection, "do", lambda _, call: call.answer({"status": canned.healthy()})
+    )
     monkeypatch.setattr(own_files, "locked", nullcontext)
     monkeypatch.setattr(adding, "current_graph", lambda *_, **__: running(own))
     monkeypatch.setattr(trials, "try_preflight", accept)

@@ -1,4 +1,4 @@
-"""`Session`: a program's connection to the local node."""
+"""`NodeConnection`: a program's connection to the local node."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ T = TypeVar("T")
 DEFAULT_TIMEOUT = 5.0
 
 
-class Session:
+class NodeConnection:
     """Holds the choice of the node, the timeout and the connection, which is opened on demand.
 
     Methods that call the daemon raise only Failure.

@@ -1,13 +1,13 @@
-"""`CommandSession`: the state of one raftctl invocation."""
+"""`CommandConnection`: the state of one raftctl invocation."""
 
 from __future__ import annotations
 
 from raftctl.output.printer import Printer
-from raftd.ha.cluster.session import Session
+from raftd.ha.cluster.connection import NodeConnection
 
 
-class CommandSession(Session):
-    """A session that also has the command's output format and printer."""
+class CommandConnection(NodeConnection):
+    """A connection that also has the command's output format and printer."""
 
     def __init__(self) -> None:
         super().__init__()
