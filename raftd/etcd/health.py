@@ -30,6 +30,8 @@ async def _read(call: Call, *, stale: bool) -> str:
         await endpoints.probe(stale=stale, caller=call.caller, timeout=call.timeout)
     except CallFailed as error:
         return f"RANGE ERROR:{error}"
+    if not stale and (reason := endpoints.why_below_baseline):
+        return reason
     return ""
 
 

@@ -39,6 +39,16 @@ FIRST_VERSIONS: dict[int, str] = {}
 """The first version of raftd that supports each level above the baseline."""
 
 
+def why_below_baseline(node: str, level: int) -> str | None:
+    """Return why a node that has applied only this level cannot write, or None if it can."""
+    if level >= BASELINE:
+        return None
+    return (
+        f"writes require feature level {BASELINE}, but {node} is still at level {level}: check in"
+        " `raftctl status` that all members respond, have caught up, and run raftd 0.7.0 or later"
+    )
+
+
 def refusal(needed: int, reached: int) -> str | None:
     """Return why a command that needs level `needed` cannot be used at level `reached`, or None."""
     if needed <= reached:

@@ -19,6 +19,7 @@ from raftd.errors import Code, Refused
 from raftd.node.admin.reports import NodeReport
 from raftd.node.node import Node
 from raftd.node.timings import BOUNDS
+from raftd.state_machine import features
 from raftd.workloads import keys
 
 MEMBERS = keys.ETCD_MEMBERS.encode()
@@ -120,6 +121,11 @@ class Endpoints:
         """Why this node has applied nothing for a while, although it should have."""
         lag = self._node.lag
         return lag.reason if lag.is_stuck else None
+
+    @property
+    def why_below_baseline(self) -> str | None:
+        """Why this node's feature level is too low for writes, or None."""
+        return features.why_below_baseline(self._node.name, self._node.feature_level)
 
     @property
     def leader_changes(self) -> int:

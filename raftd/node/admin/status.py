@@ -30,6 +30,7 @@ from raftd.raft import quorum
 from raftd.raft.state import Role
 from raftd.reports import ClusterStatus, MemberStatus
 from raftd.scheduler.future import Future
+from raftd.state_machine import features
 from raftd.state_machine.state_hash import context_of
 from raftd.wire.client_messages import ReportRequest, ReportResponse
 
@@ -299,7 +300,7 @@ class StatusReporter:
     ) -> str | None:
         """Return why a write through this node would fail, or None if it would succeed."""
         if leader is not None and leader.has_quorum:
-            return self._why_not_here(leader.name)
+            return self._why_not_here(leader.name, own)
         if (outside := self._outside()) is not None:
             return f"{own.name} {outside}"
         if cause := self._why_no_quorum(own, members):
@@ -328,7 +329,7 @@ class StatusReporter:
             return f"the membership change also needs the previous voters: {cause}"
         return None
 
-    def _why_not_here(self, leader: str) -> str | None:
+    def _why_not_here(self, leader: str, own: NodeReport) -> str | None:
         """Return why this node cannot write although the leader works, or None."""
         state = self._state
         is_cut_off = state.leader is None and self._outside() is None
@@ -336,6 +337,11 @@ class StatusReporter:
             if (why := self._peers.unsaved_identity) is not None:
                 return f"{state.name} cannot follow the leader, {leader}: {why}"
             return f"{state.name} receives no messages from the leader, {leader}"
+        # A new cluster reaches the baseline just after its first election, and writes wait for it.
+        led_ms = own.time_ms - (own.leader_since_ms or own.time_ms)
+        is_overdue = led_ms >= OUTAGE_S * 1000
+        if is_overdue and (why := features.why_below_baseline(own.name, own.feature_level)):
+            return why
         if seconds := self._write_test.failing_s:
             return (
                 f"no write through {state.name} has succeeded for {duration(int(seconds * 1000))}"

@@ -170,12 +170,8 @@ class Writes:
         if leader is None:
             return NO_LEADER
         level = context_of(self._machine).level
-        if level < features.BASELINE:
-            return (
-                f"writes require feature level {features.BASELINE}, but {self._state.name} is still"
-                f" at level {level}: check in `raftctl status` that all members respond, have"
-                " caught up, and run raftd 0.7.0 or later"
-            )
+        if reason := features.why_below_baseline(self._state.name, level):
+            return reason
         return f"{leader}, the leader, did not accept the command in time"
 
     def _pause(self, writes: Batch) -> None:

@@ -11,6 +11,7 @@ from raftd.errors import Refused
 from raftd.etcd.messages import pb
 from raftd.etcd.methods import METHODS
 from raftd.raft.changes import RemoveMember
+from raftd.state_machine import features
 from tests.raftd.etcd.virtual import GRPC, PROGRESS, create, framed, port_of
 from tests.raftd.node.cluster import until
 
@@ -18,6 +19,16 @@ from tests.raftd.node.cluster import until
 async def page(port, path):
     answer = await port.server.connect().ask(b"GET %s HTTP/1.0\r\n\r\n" % path.encode())
     return int(answer.split()[1]), answer.partition(b"\r\n\r\n")[2].decode()
+
+
+async def test_a_node_below_the_baseline_is_alive_but_not_healthy(
+    autojump_clock, port, monkeypatch
+):
+    paths = "/health", "/readyz", "/livez"
+    assert [(await page(port, path))[0] for path in paths] == [200, 200, 200]
+    monkeypatch.setattr(features, "BASELINE", features.BASELINE + 1)
+    assert [(await page(port, path))[0] for path in paths] == [503, 503, 200]
+    assert "writes require feature level" in (await page(port, "/health"))[1]
 
 
 async def test_progress_never_goes_back_nor_precedes_the_start(autojump_clock, port):

@@ -70,6 +70,21 @@ async def test_a_responding_member_without_the_baseline_keeps_the_level_low(tmp_
         await until(lambda: levels(cluster) == {features.BASELINE})
 
 
+async def test_the_status_reports_a_low_level_before_any_client_has_tried_to_write(tmp_path):
+    async with running(tmp_path, started=("n1", "n2")) as cluster:
+        await start_at_level(cluster, "n3", features.RELEASE_0_3)
+        await trio.sleep(10)
+        for name in ("n1", "n2"):
+            status = await cluster[name].node.status(timeout=1)
+            assert not status.writable
+            assert "writes require feature level 4" in status.reason
+            assert status.findings[0].code == "no-progress"
+
+        await cluster.crash("n3")
+        await until(lambda: levels(cluster) == {features.BASELINE})
+        assert (await cluster["n1"].node.status(timeout=1)).writable
+
+
 async def test_higher_levels_need_all_members(tmp_path, monkeypatch):
     newer = features.BASELINE + 1
     monkeypatch.setattr(features, "SUPPORTED", newer)
