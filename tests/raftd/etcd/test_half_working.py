@@ -17,7 +17,11 @@ from tests.raftd.node.cluster import until
 
 
 async def page(port, path):
-    answer = await port.server.connect().ask(b"GET %s HTTP/1.0\r\n\r\n" % path.encode())
+    client = port.server.connect()
+    answer = await client.ask(b"GET %s HTTP/1.0\r\n\r\n" % path.encode())
+    if not answer:  # a linearizable read needs the leader
+        await port.wait()
+        answer = await client.ask()
     return int(answer.split()[1]), answer.partition(b"\r\n\r\n")[2].decode()
 
 
