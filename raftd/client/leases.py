@@ -109,7 +109,7 @@ class AsyncSession:
         self._reserve = reserve
         self._owner = os.getpid()
         self._node_id: str | None = None
-        """The only node that may resume the session. None if an older node does not report it."""
+        """The only node that may resume the session. None until the session is open."""
         self._lost: str | None = None
         """Why the session was lost, or None while it is valid. Only the first reason is kept."""
         self._is_broken = False
