@@ -14,6 +14,7 @@ from raftd.config import credentials
 from raftd.config.config import Config
 from raftd.daemon import next_start
 from raftd.findings import Fact
+from raftd.http import own_certificate
 from raftd.node.keys.keyring import KeyStore
 from raftd.state_machine import errors
 from raftd.state_machine.sqlite import SqliteState
@@ -21,8 +22,6 @@ from raftd.storage import document, losses
 from raftd.storage.disk import Disk, StorageFailed
 from raftd.storage.files import REAL_FILES
 
-_AUTHORITY = "port-authority"
-"""The file of raftd.http.own_certificate, which only a node with an etcd port imports."""
 _ON_DISK = REAL_FILES.uncached()
 """For the files that raftd.storage.verification does not cover."""
 _FILES = ("lock", "node-id", "peers", "standing", "keys", "hard-state")
@@ -41,7 +40,7 @@ def facts(
 
     Raises OSError or StorageError if the result is unknown."""
     name = config.name
-    authority = disk.path / _AUTHORITY
+    authority = disk.path / own_certificate.FILE
     has_authority = config.etcd.is_encrypted and not config.etcd.cert_file
     denied = next(_inaccessible(disk, [authority] if has_authority else []), None)
     lost: list[str] = []
@@ -71,7 +70,7 @@ def facts(
         yield Fact("data-deleted", cause, f"systemctl restart raftd@{name}")
     elif has_authority and authority.exists():
         for why in losses.of_document(
-            authority, lambda: document.read(_ON_DISK, authority, _AUTHORITY, dict)
+            authority, lambda: document.read(_ON_DISK, authority, own_certificate.FILE, dict)
         ):
             advice = f"Restore it from a copy, or delete it and run `raftctl restart`. {_NEW_CA}"
             yield next_start.fails(f"{why}. {advice}", f"rm {quote(str(authority))}")

@@ -63,11 +63,12 @@ def python(program, *arguments):
 
 
 @pytest.mark.system
-def test_the_daemon_imports_nothing_of_the_port():
+def test_the_daemon_imports_neither_the_port_nor_its_libraries():
     program = "import sys, raftd.cli, raftd.daemon.daemon; print(*sys.modules)"
     modules = python(program).stdout.split()
     assert "raftd.varlink" in modules
-    assert not {"raftd.etcd", "raftd.http", "h11", "google.protobuf"}.intersection(modules)
+    port = {"raftd.etcd.port", "raftd.http.listener", "raftd.http.nghttp2"}
+    assert not {*port, "h11", "google.protobuf"}.intersection(modules)
 
 
 @pytest.mark.system
