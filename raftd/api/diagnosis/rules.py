@@ -96,6 +96,6 @@ def _agent_versions(workloads: Workloads, status: ClusterStatus) -> Iterator[Fin
                 hosts.setdefault(candidate.node, []).append(unit)
     if hosts:
         listed = "; ".join(f"on {node}: {', '.join(hosts[node])}" for node in sorted(hosts))
-        cause = f"the nodes run raftd {__version__}, but some agents run another version; {listed}"
+        cause = f"some agents of nodes with raftd {__version__} run another version; {listed}"
         command = "systemctl reload 'raftd-elect@*.service'"
         yield finding("versions-mixed", CLUSTER, cause, command, min(hosts))

@@ -22,7 +22,7 @@ from collections.abc import Sequence
 from raftd.client.values import Compare, Delete, Item, Put
 from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.agent.queue import Queue, is_queued
-from raftd.ha.agent.tenure import Tenure
+from raftd.ha.agent.tenure import UNKNOWN_HOLD, Tenure
 from raftd.workloads import services
 from raftd.workloads.keys import HOLDS, place_of
 from raftd.workloads.services import ASKED, RESUMING, SAVED, TAKEN, Hold
@@ -55,6 +55,8 @@ class MaintenanceMode:
         hold = services.decode(Hold(), item.value if item else "")
         is_own = hold.node == queue.own(place).node
         self.lease = hold.lease if is_own else 0
+        if tenure.hold == UNKNOWN_HOLD and is_own and hold.step in {SAVED, RESUMING}:
+            tenure.save_hold(hold.lease)  # The cluster's record replaces the unreadable file.
         was_ended_by_force = tenure.hold is not None and tenure.hold != self.lease
         if was_ended_by_force:
             tenure.abandon_hold()

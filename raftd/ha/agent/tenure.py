@@ -21,16 +21,15 @@ from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.agent.queue import TIMEOUT_S, Queue
 from raftd.ha.agent.tenure_states import Claim, Enforcer, Position, Run, TenureEvent, after, allows
 from raftd.ha.base.background import Task
-from raftd.ha.base.exit_codes import ExitCode
-from raftd.ha.base.failure import Failure
 from raftd.ha.base.strict_files import Unreadable
 from raftd.ha.local.files import Files, SavedLease
 from raftd.ha.local.host import WATCHDOG_S, Host
 from raftd.ha.local.settings import Settings
-from raftd.ha.systemd.unit import service_for
 
 STEP_S = 0.25
 """The longest pause of a holder."""
+UNKNOWN_HOLD = -1
+"""Stands for the lease of a hold whose file is unreadable. `MaintenanceMode` asks the cluster."""
 _MIN_WATCHDOG_S = 2.0
 """A shorter timeout near the kill time would let systemd kill an agent that is merely busy."""
 
@@ -442,19 +441,14 @@ def _recovered(saved_lease: SavedLease, files: Files) -> Position:
 
 
 def _recovered_hold(unit: str, host: Host, files: Files) -> int | None:
-    """Return the lease of the hold on this host, or None. Raises Failure if that is unknown.
-
-    Either guess would do harm: the agent would start or stop a set in maintenance mode, or let a
-    set run beyond its lease. Without a deadline, the set is stopped or held, and needs no agent."""
+    """Return the lease of the hold on this host, UNKNOWN_HOLD if there may be one, or None."""
     try:
         return files.recover_hold()
     except Unreadable as error:
         if files.has_deadline():
             host.log(f"<4>{error}, but the lease shows that {unit} is not in maintenance mode")
             return None
-        message = (
-            f"{error}, so {unit} may be in maintenance mode, and is neither started nor stopped:"
-            " repair the file, or delete it if `raftctl units` shows no maintenance mode. Then run"
-            f" `systemctl start {service_for(unit)}`"
-        )
-        raise Failure(message, ExitCode.REFUSED) from None
+        # Without a deadline, the set is stopped or held, so it is safe to leave it alone.
+        host.log(f"<4>{error}: assuming that {unit} is in maintenance mode until a quorum responds")
+        files.mark_held(is_held=True)
+        return UNKNOWN_HOLD

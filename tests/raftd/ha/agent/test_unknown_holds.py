@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
-from raftd.ha.base.exit_codes import ExitCode
-from raftd.ha.base.failure import Failure
 from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.steps import held_world, resume, starts, three
@@ -21,15 +17,44 @@ def test_an_agent_that_cannot_read_its_hold_leaves_the_service_alone(world):
     world.run(20)
     holder.files.unreadable = {"hold"}
     holder.elect()
-    with pytest.raises(Failure, match=r"app\.service\.hold.*neither started nor stopped") as raised:
-        world.run(10)
-    assert raised.value.code == ExitCode.REFUSED
+    world.run(20)
+    assert (world.running(), starts(world)) == (["node1"], 1)
+    assert any("app.service.hold" in line for line in holder.said)
 
-    holder.files.unreadable = set()
+    lease = holder.files._held
+    saved = []
+    holder.files.save_hold = saved.append
     holder.heal()
-    holder.elect()
-    world.run(10)
+    world.run(20)
     assert (world.states()["node1"], starts(world)) == (QueueStatus.HELD, 1)
+    assert set(saved) == {lease}, "the file is restored, and the hold never ends in between"
+    del holder.files.save_hold
+    resume(world)
+    world.run(20)
+    assert (world.states()["node1"], starts(world)) == (QueueStatus.RUNS, 1)
+
+
+def test_an_unreadable_hold_ends_if_the_cluster_has_no_record_of_it(world):
+    holder = world["node1"]
+    world.least = 0
+    holder.kill_elect(restart=False)
+    holder.files.unreadable = {"hold"}
+    world.do(world.nodes.replace_cluster)
+    holder.elect()
+    world.run(60)
+    assert holder.files._held is None
+    assert QueueStatus.HELD not in world.states().values()
+    assert len(world.running()) == 1
+
+
+def test_a_standby_that_cannot_read_its_hold_stays_eligible(three):
+    world = three()
+    standby = world["node2"]
+    standby.files.unreadable = {"hold"}
+    standby.kill_elect()
+    world.run(5)
+    assert world.states()["node2"] == QueueStatus.WAITS
+    assert (world.running(), starts(world)) == (["node1"], 1)
 
 
 def test_a_holder_that_cannot_read_its_hold_keeps_its_service_and_its_deadline(three):
@@ -41,6 +66,7 @@ def test_a_holder_that_cannot_read_its_hold_keeps_its_service_and_its_deadline(t
     assert (world.running(), starts(world)) == (["node1"], 1)
     assert any("app.service.hold" in line for line in holder.said)
     holder.cut()
+    holder.kill_elect()
     world.run(20)
     assert world.running() in (["node2"], ["node3"])
 
