@@ -108,7 +108,7 @@ def facts(
     if check := found["check"]:
         yield "Check", "passes on this host" if check["passes"] else f"fails: {check['failure']}"
     elif plan.settings.check is not None:
-        yield "Check", "not tried, because only the agent's result would be meaningful"
+        yield "Check", "not tried, because the service does not run here or the check uses pgrep -f"
     if plan.settings.preflight:
         yield "Preflight", _describe_preflight(found["preflight"])
     for index, each in enumerate(found["hosts"]):
@@ -124,7 +124,7 @@ def facts(
 
 def _describe_preflight(trial: Mapping[str, Any] | None) -> str:
     if trial is None:
-        return "not tried, because only the agent's result would be meaningful"
+        return "not tried, because its pgrep -f would find this command"
     if trial["passes"]:
         return "passes on this host; on standbys, it runs without the set's disks and addresses"
     return f"fails: {trial['failure']}"

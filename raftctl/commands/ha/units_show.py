@@ -203,7 +203,10 @@ def _command_facts(shown: dict[str, Any]) -> Iterator[tuple[str, str]]:
 
 def _time_facts(found: dict[str, Any]) -> Iterator[tuple[str, str]]:
     if found["ttl_ms"] is None:
-        yield "Settings", "unknown: only root can read them, and this host's agent reports none"
+        yield (
+            "Settings",
+            "unknown: only root can read them, and no report of this host's agent is available",
+        )
         return
     ttl = words.duration(found["ttl_ms"])
     if (held_ms := found["holder_ttl_ms"]) not in {None, found["ttl_ms"]}:
