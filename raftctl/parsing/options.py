@@ -15,7 +15,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from raftctl.output.command_connection import CommandConnection
-from raftctl.parsing import shells, suggestions
+from raftctl.parsing import suggestions
 from raftd import quantities
 from raftd.client import discovery
 from raftd.ha.base.exit_codes import ExitCode
@@ -184,6 +184,8 @@ class Group(_WithGlobalOptions, click.Group):
 
     def main(self, *args: Any, **kwargs: Any) -> Any:
         if "_RAFTCTL_COMPLETE" in os.environ:
+            from raftctl.parsing import shells  # noqa: PLC0415 - 1 ms for every command
+
             shells.register()
         return super().main(*args, **kwargs)
 

@@ -137,9 +137,9 @@ def test_a_systemctl_that_hangs_or_is_missing_delays_nothing(
 ) -> None:
     monkeypatch.setattr(services, "TIMEOUT_S", 0.01)
     _program(host, "systemctl", "exec sleep 1000")
-    monkeypatch.setattr(services, "_BOOTED", Path("/"))
+    monkeypatch.setattr(services, "_BOOTED", "/")
     assert "cannot query systemd: `systemctl show` did not finish" in raftctl("status").err
-    monkeypatch.setattr(services, "_BOOTED", Path("/nonexistent"))
+    monkeypatch.setattr(services, "_BOOTED", "/nonexistent")
     monkeypatch.setenv("PATH", "/nonexistent")
     assert "set one up with `raftd init`" in raftctl("status").err
 

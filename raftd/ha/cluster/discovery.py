@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
-from pathlib import Path
 
 from raftd.client import discovery
 from raftd.client.discovery import SeveralDaemons
@@ -48,7 +47,9 @@ def choose(node: str | None, socket: str | None, roots: Sequence[str] = ()) -> s
 
 def is_fresh() -> bool:
     """Return whether the host has only the package's trial configuration, and has never used it."""
-    import hashlib  # noqa: PLC0415 - it loads OpenSSL, which would add 4 ms to every command
+    # These two modules would add 7 ms to `raftctl status`, which must take less than 100 ms.
+    import hashlib  # noqa: PLC0415
+    from pathlib import Path  # noqa: PLC0415
 
     try:
         (file,) = Path(CONFIGURATIONS).glob("*.toml")
@@ -64,7 +65,7 @@ def is_fresh() -> bool:
 def has_only_key(directory: str) -> bool:
     """Return whether a data directory has only what `raftd join` writes before the node's first
     start, even if the token is refused. Raises OSError."""
-    names = {file.name for file in Path(directory).iterdir()}
+    names = set(os.listdir(directory))  # noqa: PTH208
     return names - {"lock"} == {"keys"}
 
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
-from pathlib import Path
 
 from raftd.ha.base import programs
 from raftd.ha.base.failure import Failure
@@ -19,7 +18,7 @@ TIMEOUT_S = 1.0
 """The timeout for each systemctl or journalctl call."""
 _MAX_LENGTH = 160
 _DIRECTORY = "/etc/raftd"
-_BOOTED = Path("/run/systemd/system")
+_BOOTED = "/run/systemd/system"
 """This directory exists if the host runs systemd: see sd_booted(3)."""
 _FINDINGS = {
     "failed": "{unit} has failed: run `journalctl -u {unit}` for details",
@@ -41,7 +40,7 @@ def finding(node: str | None) -> tuple[str, str] | None:
     try:
         shown = properties.show_each(patterns, names, "--all", timeout_s=TIMEOUT_S)
     except ProgramFailed as failure:
-        if not _BOOTED.is_dir():
+        if not _has_systemd():
             return None
         return f"cannot query systemd: {failure}; run `systemctl status 'raftd@*'`", ""
     unit_in_state = _first_unit_in_each_state(shown, node)
@@ -77,7 +76,7 @@ def state(unit: str, name: str = "ActiveState") -> str:
     try:
         return properties.value(unit, name, timeout_s=TIMEOUT_S)
     except ProgramFailed as failure:
-        if not _BOOTED.is_dir():
+        if not _has_systemd():
             return ""
         raise Failure(f"cannot query systemd: {failure}") from None
 
@@ -117,6 +116,10 @@ def last_errors(unit: str) -> list[str]:
     options = ("--quiet", "--no-pager", "--output=cat", "--lines=3")
     output = _hint("journalctl", *options, f"_SYSTEMD_INVOCATION_ID={invocation_id}")
     return [cut(clean(line), _MAX_LENGTH, "...") for line in output.splitlines()]
+
+
+def _has_systemd() -> bool:
+    return os.path.isdir(_BOOTED)  # noqa: PTH112 - pathlib would add 3 ms to `raftctl status`
 
 
 def _hint(*command: str) -> str:

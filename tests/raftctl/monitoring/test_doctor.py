@@ -2,7 +2,6 @@
 
 import json
 import sys
-from pathlib import Path
 
 import pytest
 
@@ -77,7 +76,7 @@ def test_the_data_is_not_locked_while_the_state_of_its_unit_is_unknown(
 ):
     monkeypatch.setattr(sys, "argv", [sys.executable])
     monkeypatch.setattr("os.geteuid", lambda: 0)
-    monkeypatch.setattr("raftd.ha.systemd.services._BOOTED", Path("/"))
+    monkeypatch.setattr("raftd.ha.systemd.services._BOOTED", "/")
     (tmp_path / "bin/systemctl").unlink()
     (tmp_path / "bin/systemctl").symlink_to("/bin/false")
     file, data = tmp_path / "etc/node1.toml", tmp_path / "data"
