@@ -269,11 +269,6 @@ class Node:
         """The feature level that all members support, as far as this node has applied the log."""
         return context_of(self.core.machine).level
 
-    async def until_feature_level(self, level: int) -> None:
-        """Wait until this node has applied `level`."""
-        while self.feature_level < level:
-            await self.core.progressed.park()
-
     @property
     def has_own_keys(self) -> bool:
         return self.peers.trusted.roster is not None
