@@ -63,7 +63,7 @@ def test_an_upgraded_follower_writes_only_when_the_level_has_risen(remedy):
         follower.settings["priority"] = 0
         leader.start()
         follower.start()
-        assert cluster.wait_for_leader() is leader
+        wait_until(lambda: cluster.wait_for_leader() is leader, f"{leader.name} leads")
         write(PREVIOUS, follower, Random(1))
 
         upgrade(follower)

@@ -77,18 +77,23 @@ def test_writes_a_watch_and_a_lock_continue_during_a_rolling_upgrade():
         assert not any(word in node.log for node in cluster for word in alarms)
 
 
-def test_both_releases_compute_the_same_hashes():
-    """The tables are first compared when the last member has started."""
+@pytest.mark.parametrize("old_node_leads", [False, True])
+def test_both_releases_compute_the_same_hashes(old_node_leads):
+    """The tables are first compared when the last member has started.
+
+    Until then, an old leader keeps the level below the baseline, where a new node cannot write."""
     history.require(PREVIOUS)
     with cluster_of(CURRENT, 3) as cluster:
         new, old, _ = cluster
         install(PREVIOUS, old)
-        for node in (new, old):
+        leader, follower = (old, new) if old_node_leads else (new, old)
+        follower.settings["priority"] = 0
+        for node in (leader, follower):
             node.start()
-        cluster.wait_for_leader()
-        write(PREVIOUS, new, Random(1))
+        wait_until(lambda: cluster.wait_for_leader() is leader, f"{leader.name} leads")
+        write(PREVIOUS, leader, Random(1))
         wait_until_equal(cluster.start(), level=LEVELS[PREVIOUS])
-        write(PREVIOUS, old, Random(2))
+        write(PREVIOUS, follower, Random(2))
         wait_until_equal(cluster, level=LEVELS[PREVIOUS])
 
 
