@@ -16,6 +16,8 @@ UNITS = {
     ),
 }
 WORKS = f"grep 'populated 1' /sys/fs/cgroup/machine.slice/{SLICE}/cgroup.events"
+STOP_IS_OVER = "systemctl show raftd-elect@app -P StatusText | grep '^cannot request the lock'"
+"""Until its stop is over, the agent repeats `systemctl stop`, which cancels a start job."""
 
 
 def test_the_slice_is_killed_and_nothing_starts_in_it_without_the_lock(host):
@@ -23,7 +25,8 @@ def test_the_slice_is_killed_and_nothing_starts_in_it_without_the_lock(host):
     elect(host, UNITS)
     host.until(WORKS)
     host.sh("systemctl stop raftd@node1")
-    host.until(f"! systemctl list-units --state=active,deactivating | grep {SLICE}")
+    host.until(STOP_IS_OVER)
+    host.sh(f"! systemctl list-units --state=active,deactivating | grep {SLICE}")
     host.sh("systemctl restart app")
     host.sh(f"! systemd-run {STUBBORN}")
     host.sh(f"! {WORKS}")
@@ -41,7 +44,8 @@ def test_a_stop_command_inside_the_slice_is_spared_and_its_service_is_skipped_af
     host.sh(f"systemd-run --unit=work -p Before=app.service {STUBBORN}")
     host.sh("systemctl stop raftd@node1")
     host.until("test ! -e /run/up")
-    host.until(f"! {WORKS}")
+    host.until(STOP_IS_OVER)
+    host.sh(f"! {WORKS}")
     host.sh("systemctl restart app; test ! -e /run/up")
 
 
