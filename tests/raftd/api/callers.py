@@ -9,7 +9,7 @@ from raftd.api.api import Api
 from raftd.api.base.access import Caller
 from raftd.state_machine import features
 from raftd.state_machine.kv.locks import key_of
-from tests.raftd.node.cluster import running, until_feature_level
+from tests.raftd.node.cluster import running, until
 
 ROOT = {"caller": Caller(0), "timeout": 5}
 MEMBER = {"caller": Caller(4242), "timeout": 5}
@@ -21,7 +21,7 @@ async def serving(directory):
     """Yield the Api of a node, and the node."""
     async with running(directory) as cluster:
         node = cluster["n1"].node
-        await until_feature_level(node, features.SUPPORTED)
+        await until(lambda: node.feature_level >= features.SUPPORTED)
         yield Api(node, reload=bool), node
 
 

@@ -13,7 +13,7 @@ from raftd.errors import Refused
 from raftd.state_machine import features
 from raftd.state_machine.kv.guards import entry_key
 from tests.raftd.api.callers import ROOT
-from tests.raftd.node.cluster import running, until_feature_level
+from tests.raftd.node.cluster import running, until
 
 
 class OvertakenStore(Store):
@@ -38,7 +38,7 @@ class OvertakenStore(Store):
 async def host(tmp_path):
     async with running(tmp_path, 1) as cluster:
         leader = await cluster.leader()
-        await until_feature_level(leader.node, features.BASELINE)
+        await until(lambda: leader.node.feature_level >= features.BASELINE)
         yield leader
 
 

@@ -12,7 +12,7 @@ from raftd.errors import Busy
 from raftd.state_machine.kv.commands import Assign, Condition, Get, Select, Transaction, Txn
 from raftd.state_machine.kv.queries import Following, decode_query
 from tests.raftd.api.callers import MEMBER, ROOT
-from tests.raftd.node.cluster import running, until_feature_level
+from tests.raftd.node.cluster import running, until
 
 PAGE = Select(b"slow/", b"slow0", 1)
 SMALL = Select(b"k", b"l")
@@ -49,7 +49,7 @@ async def threads(autojump_clock, tmp_path):
     async with running(tmp_path, 1) as cluster:
         host = await cluster.leader()
         made = Threads(host)
-        await until_feature_level(host.node, 4)
+        await until(lambda: host.node.feature_level >= 4)
         async with made.api.leases.session(**ROOT):
             assert host.node.applier.has_sessions
             yield made

@@ -15,7 +15,7 @@ from raftd.state_machine import features
 from tests.raftd.api.leasing import CALM
 from tests.raftd.etcd.clients import BY_NAME, response_of
 from tests.raftd.http.wire import Server, Streams
-from tests.raftd.node.cluster import running, until_feature_level
+from tests.raftd.node.cluster import running, until
 
 GRPC = [("content-type", "application/grpc")]
 
@@ -96,7 +96,7 @@ async def port_of(cluster, host, directory):
     async with Scheduler().open() as scheduler:
         api = Api(host.node, reload=bool)
         api.leases._renewer.boot_clock = trio.current_time
-        await until_feature_level(host.node, features.BASELINE)
+        await until(lambda: host.node.feature_level >= features.BASELINE)
         port = Port(scheduler, api, Etcd(), directory)
         scheduler.in_task(port.serve)
         async with Server(scheduler, listener=port.listener) as server:

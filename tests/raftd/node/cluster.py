@@ -465,9 +465,3 @@ async def until(condition: Callable[[], bool]) -> None:
     with trio.fail_after(120):
         while not condition():  # noqa: ASYNC110 - anything may make it true
             await trio.sleep(0.01 if trio.current_time() < began + 0.3 else 0.05)
-
-
-async def until_feature_level(node, level):
-    """Wait until the node has applied `level`."""
-    while node.feature_level < level:
-        await node.core.progressed.park()
