@@ -25,7 +25,7 @@ from raftd.config.config import Config, ConfigError, from_settings
 from raftd.exit_status import ExitStatus
 from raftd.ha.base import programs
 from raftd.ha.cluster import node_calls
-from raftd.ha.systemd import properties
+from raftd.ha.systemd import properties, services
 from raftd.node.keys.keyring import Keyring, KeyStore
 from raftd.reports import ClusterStatus
 from raftd.setup import hosts, new_file
@@ -157,7 +157,7 @@ class NodeUnit:
     def exists(self) -> bool:
         return (
             self._file.parent == Path("/etc/raftd")
-            and Path("/run/systemd/system").is_dir()  # sd_booted(3)
+            and services.has_systemd()
             and self._property("LoadState") != "not-found"
         )
 

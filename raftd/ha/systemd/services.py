@@ -40,7 +40,7 @@ def finding(node: str | None) -> tuple[str, str] | None:
     try:
         shown = properties.show_each(patterns, names, "--all", timeout_s=TIMEOUT_S)
     except ProgramFailed as failure:
-        if not _has_systemd():
+        if not has_systemd():
             return None
         return f"cannot query systemd: {failure}; run `systemctl status 'raftd@*'`", ""
     unit_in_state = _first_unit_in_each_state(shown, node)
@@ -76,7 +76,7 @@ def state(unit: str, name: str = "ActiveState") -> str:
     try:
         return properties.value(unit, name, timeout_s=TIMEOUT_S)
     except ProgramFailed as failure:
-        if not _has_systemd():
+        if not has_systemd():
             return ""
         raise Failure(f"cannot query systemd: {failure}") from None
 
@@ -118,7 +118,8 @@ def last_errors(unit: str) -> list[str]:
     return [cut(clean(line), _MAX_LENGTH, "...") for line in output.splitlines()]
 
 
-def _has_systemd() -> bool:
+def has_systemd() -> bool:
+    """Return whether this host was booted with systemd."""
     return os.path.isdir(_BOOTED)  # noqa: PTH112 - pathlib would add 3 ms to `raftctl status`
 
 
