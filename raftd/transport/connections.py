@@ -12,6 +12,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import threading
+from collections.abc import Callable
 
 import msgspec
 import pynng
@@ -39,6 +40,8 @@ class Connections:
         self._lock = threading.Lock()
         self._pipes: dict[int, Connection] = {}
         self._closed = 0
+        self.on_closed: Callable[[], object] = bool
+        """Called in one of nng's threads after a connection has closed."""
         socket.add_pre_pipe_connect_cb(self._added)
         socket.add_post_pipe_connect_cb(self._established)
         socket.add_post_pipe_remove_cb(self._removed)
@@ -92,6 +95,7 @@ class Connections:
     def _removed(self, pipe: pynng.Pipe) -> None:
         with self._lock:
             self._pipes.pop(pipe.id, None)
+        self.on_closed()
 
 
 def _close(pipe: pynng.Pipe) -> None:

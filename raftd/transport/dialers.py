@@ -2,6 +2,10 @@
 
 A dialer is a task that connects, and reconnects after each failure. It closes the nng socket when
 it exits.
+
+If a connection has closed and a new one is refused, the peer's process has probably exited. The
+dialer reports that once for each closed connection. It is only a hint, because a firewall can have
+the same effect.
 """
 
 from __future__ import annotations
@@ -9,7 +13,9 @@ from __future__ import annotations
 import socket
 import ssl
 from abc import ABC, abstractmethod
+from collections.abc import Callable
 from contextlib import ExitStack, closing
+from functools import partial
 
 import msgspec
 import pynng
@@ -18,7 +24,7 @@ import trio
 from raftd.scheduler.scheduler import Scheduler
 from raftd.transport import streams
 from raftd.transport.connections import Connections
-from raftd.transport.errors import NotConnected, Rejected, WrongCertificate
+from raftd.transport.errors import ConnectionRefused, NotConnected, Rejected, WrongCertificate
 from raftd.transport.hosts import ResolvedHost, reason_of
 from raftd.transport.link import REFUSAL, REP_GREETING, REQ_GREETING, Link
 from raftd.transport.tls import Tls, TlsSession
@@ -44,6 +50,10 @@ class Dialer(ABC):
         """Whether the last attempt failed because the peer rejected this node's certificate."""
         self.link: Link | None = None
         """The most recent encrypted connection, even if it is closed."""
+        self.on_exit: Callable[[], object] = bool
+        """Called when the peer's process seems to have exited."""
+        self._was_connected = False
+        """Whether there has been a connection since the last call of `on_exit`."""
         self._scheduler = scheduler
         self._nng = nng
         self._connections = Connections(nng, _CONNECTIONS)
@@ -83,6 +93,9 @@ class Dialer(ABC):
                         self.trouble, self.is_rejected = str(error), isinstance(error, Rejected)
                         if isinstance(error, Rejected | WrongCertificate):
                             delay = REJECTION_DELAY
+                        if isinstance(error, ConnectionRefused) and self._was_connected:
+                            self._was_connected = False
+                            self.on_exit()
                     if self._has_settled:
                         delay = RETRY_DELAYS[0]
                     await trio.sleep(delay)
@@ -127,6 +140,7 @@ class TlsDialer(Dialer):
             except OSError as error:
                 raise NotConnected(reason_of(error)) from None
             self.trouble, self.is_rejected = None, False
+            self._was_connected = True
             try:
                 await self.link.run()
             finally:
@@ -170,18 +184,26 @@ async def _greet(sock: ssl.SSLSocket, tls: Tls, name: str) -> TlsSession:
 
 
 class PlainDialer(Dialer):
-    """Connects to tcp:// and ipc:// addresses, for which nng reconnects automatically.
+    """Connects to tcp:// and ipc:// addresses, for which nng opens the connection itself.
 
-    nng would try only the first IP address of a host name, and does not report why it fails. A
-    short probe connection finds both a working address and the reason for a failure.
+    nng would try only the first IP address of a host name, leaves a lost SYN to TCP's slow
+    retransmissions, and does not report why it fails. A short probe connection finds a working
+    address as soon as there is one, and the reason for a failure.
     """
+
+    def __init__(self, scheduler: Scheduler, nng: pynng.Socket, host: ResolvedHost) -> None:
+        super().__init__(scheduler, nng, host)
+        self._needs_probe = host.address.is_name
+        """False for the first attempt at a fixed address, which a probe would only delay."""
+        self._closed = trio.lowlevel.ParkingLot()
+        self._connections.on_closed = partial(scheduler.next, self._connection_closed)
 
     async def diagnose(self) -> None:
         trouble = None
         if not self.is_connected:
             with trio.move_on_after(HANDSHAKE_TIMEOUT) as waiting:
                 try:
-                    await self._probe()
+                    await self._probe(greet=False)
                 except NotConnected as error:
                     trouble = str(error)
             if waiting.cancelled_caught:
@@ -189,18 +211,24 @@ class PlainDialer(Dialer):
         self.trouble = trouble
 
     async def _connect(self) -> None:
-        address = self.host.address
-        url = await self._probe() if address.is_name else str(address)
+        url = await self._probe(greet=True) if self._needs_probe else str(self.host.address)
+        self._needs_probe = True
         try:
             dialer = self._nng.dial(url, block=False)
         except pynng.NNGException as error:
             raise NotConnected(str(error).lower()) from None
+        self.trouble = None
         with closing(dialer):
-            await trio.sleep_forever()
+            await self._closed.park()
 
-    async def _probe(self) -> str:
-        """Return a URL of the peer, without a host name, that accepts connections. Raises
-        NotConnected."""
+    def _connection_closed(self) -> None:
+        self._was_connected = True
+        if not self._connections:  # nng may have reconnected already
+            self._closed.unpark_all()
+
+    async def _probe(self, *, greet: bool) -> str:
+        """Return a URL of the peer, without a host name, that accepts connections. With `greet`,
+        the peer must also respond to a greeting. Raises NotConnected."""
         address = self.host.address
         try:
             if address.path:
@@ -208,6 +236,18 @@ class PlainDialer(Dialer):
                     await local.connect(address.path)
                 return str(address)
             with await self.host.connect() as sock:
+                if greet:
+                    await greet_plain(sock)
                 return str(msgspec.structs.replace(address, host=sock.getpeername()[0]))
+        except ConnectionRefusedError as error:
+            raise ConnectionRefused(reason_of(error)) from None
         except OSError as error:
             raise NotConnected(reason_of(error)) from None
+
+
+async def greet_plain(sock: socket.socket) -> None:
+    """Exchange the greetings on an unencrypted probe connection. Raises OSError.
+
+    If a connection closes before its greeting, nng accepts no other one for 0.1 s."""
+    await streams.send(sock, REQ_GREETING)
+    await streams.receive(sock, len(REP_GREETING))

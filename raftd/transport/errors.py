@@ -18,6 +18,10 @@ class NotConnected(Unreachable):
         super().__init__(reason, sent=False)
 
 
+class ConnectionRefused(NotConnected):
+    """The attempt failed with ECONNREFUSED: nothing listens there, or a firewall rejects it."""
+
+
 class WrongCertificate(NotConnected):
     """This node rejected the peer's certificate."""
 

@@ -11,7 +11,7 @@ import ipaddress
 import math
 import os
 import socket
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 import trio
@@ -19,7 +19,7 @@ import trio
 from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Scheduler
 from raftd.transport import troubles
-from raftd.transport.errors import NotConnected
+from raftd.transport.errors import ConnectionRefused, NotConnected
 from raftd.wire.address import Address
 
 CONNECT_TIMEOUT = 5.0
@@ -104,7 +104,7 @@ async def resolve(host: str) -> list[str]:
 async def connect(address: Address, ips: Sequence[str]) -> socket.socket:
     """Open a non-blocking connection to the first of `ips` that accepts. Raises NotConnected."""
     connected: list[socket.socket] = []
-    reasons = dict.fromkeys(sorted(ips), TIMED_OUT)
+    errors: dict[str, OSError] = {}
 
     async def open_socket(ip: str, timeout: float) -> None:
         with trio.move_on_after(timeout), trio.socket.socket(family_of(ip)) as sock:
@@ -116,7 +116,7 @@ async def connect(address: Address, ips: Sequence[str]) -> socket.socket:
         try:
             await open_socket(ip, CONNECT_TIMEOUT)
         except OSError as error:
-            reasons[ip] = reason_of(error)
+            errors[ip] = error
         failed.set()
 
     async def repeat(ip: str, failed: trio.Event) -> None:
@@ -145,8 +145,18 @@ async def connect(address: Address, ips: Sequence[str]) -> socket.socket:
     finally:
         for unused in connected:
             unused.close()
-    each = (f"{why} ({ip})" if address.is_name else why for ip, why in reasons.items())
-    raise NotConnected("; ".join(each))
+    raise _failure(address, ips, errors)
+
+
+def _failure(address: Address, ips: Sequence[str], errors: Mapping[str, OSError]) -> NotConnected:
+    """Combine the errors of the attempts. An IP address without an error has timed out."""
+    reasons = []
+    for ip in sorted(ips):
+        reason = reason_of(errors[ip]) if ip in errors else TIMED_OUT
+        reasons.append(f"{reason} ({ip})" if address.is_name else reason)
+    if any(isinstance(error, ConnectionRefusedError) for error in errors.values()):
+        return ConnectionRefused("; ".join(reasons))
+    return NotConnected("; ".join(reasons))
 
 
 async def probe(address: Address) -> None:

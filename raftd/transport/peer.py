@@ -14,6 +14,7 @@ problems:
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 
 import pynng
 import trio
@@ -88,7 +89,7 @@ class CallSlot:
         self._context.close()
 
     def abort(self) -> None:
-        """Fail the call, because the peer is closed."""
+        """Fail the call, because its connection is closed."""
         self._lost(pynng.Closed("Object closed", 0))
 
     def _answered(self, response: bytes, _: int) -> None:
@@ -151,6 +152,10 @@ class Peer:
                 self.dialer = PlainDialer(scheduler, self._socket, host)
             else:
                 self._address_error = _PLAINTEXT
+        if self.dialer is not None:
+            self.dialer.on_exit = self._exited
+        self.on_exit: Callable[[], object] = bool
+        """Called when the peer's process seems to have exited: see dialers.py."""
         self.losses: LossDetector = first.losses if first else LossDetector()
         self._logged: str | None = None
         """The trouble that was last logged."""
@@ -250,6 +255,13 @@ class Peer:
         for slot in list(self._busy):
             slot.abort()
         (self.dialer or self._socket).close()
+
+    def _exited(self) -> None:
+        """Fail the calls in progress. nng keeps a request that it had not sent when the connection
+        closed, and that call would otherwise wait for its timeout."""
+        for slot in list(self._busy):
+            slot.abort()
+        self.on_exit()
 
     def _release(self, slot: CallSlot) -> None:
         if slot in self._busy:

@@ -15,10 +15,9 @@ import msgspec
 import trio
 
 from raftd.scheduler.scheduler import Scheduler, Timer
-from raftd.transport import streams
+from raftd.transport.dialers import greet_plain
 from raftd.transport.errors import NotConnected
 from raftd.transport.hosts import ResolvedHost
-from raftd.transport.link import REP_GREETING, REQ_GREETING
 from raftd.transport.peer import Peer
 from raftd.wire.address import Address
 
@@ -69,7 +68,5 @@ async def reachable_address(host: ResolvedHost) -> Address:
     """Return the address with an IP that is reachable now. Raises NotConnected, OSError."""
     with await host.connect(rotate=False) as sock:
         if not host.address.is_encrypted:
-            # If a connection closes before its greeting, nng accepts no other one for 0.1 s.
-            await streams.send(sock, REQ_GREETING)
-            await streams.receive(sock, len(REP_GREETING))
+            await greet_plain(sock)
         return msgspec.structs.replace(host.address, host=sock.getpeername()[0])

@@ -12,7 +12,7 @@ After a network outage, urgent requests can use a spare connection (spares.py).
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing
 
 import msgspec
@@ -88,6 +88,8 @@ class Transport:
         self._serving = trio.CancelScope()
         self._server: Server | None = None
         self._closed = False
+        self.on_peer_exit: Callable[[str], object] = bool
+        """Called with the name of a peer whose process seems to have exited: see dialers.py."""
 
     async def serve(
         self,
@@ -227,7 +229,8 @@ class Transport:
         if self._closed or (known is not None and known.address == address):
             return
         self.remove_peer(name)
-        self._peers[name] = self._peer(name, address)
+        peer = self._peers[name] = self._peer(name, address)
+        peer.on_exit = lambda: self.on_peer_exit(name)
 
     def remove_peer(self, name: str) -> None:
         """Forget this peer. Calls to it that are in progress fail."""

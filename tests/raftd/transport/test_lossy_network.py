@@ -11,7 +11,15 @@ import trio
 
 from raftd.transport import peer, streams
 from raftd.transport.transport import Unreachable
-from tests.raftd.transport.wire import caller, eventually, port_of, proxy, transport, until
+from tests.raftd.transport.wire import (
+    caller,
+    eventually,
+    port_of,
+    probes_per_reconnection,
+    proxy,
+    transport,
+    until,
+)
 
 pytestmark = [pytest.mark.system, pytest.mark.usefixtures("each_scheme")]
 
@@ -63,7 +71,7 @@ async def test_a_lost_connection_ends_the_call_and_the_request_is_not_repeated()
         assert caught.value.sent
         assert await eventually(lambda: client.call("a", b"y", 5)) == b"y"
         assert handled.count(b"x") == 1
-        assert between.accepted == 2
+        assert between.accepted == 2 + probes_per_reconnection()
 
 
 async def test_no_request_is_handled_twice_however_connections_are_cut() -> None:
@@ -234,7 +242,7 @@ async def test_an_attempt_to_connect_that_hangs_is_replaced(
             with pytest.raises(Unreachable):
                 await client.call("a", b"y", 5)
         assert await eventually(lambda: client.call("a", b"y", 5)) == b"y"
-        assert between.accepted == 3
+        assert between.accepted == 3 + probes_per_reconnection()
 
 
 async def test_the_time_to_connect_grows_until_a_connection_succeeds(

@@ -7,7 +7,14 @@ import trio
 
 from raftd.transport import peer
 from raftd.transport.transport import Unreachable
-from tests.raftd.transport.wire import caller, eventually, port_of, proxy, transport
+from tests.raftd.transport.wire import (
+    caller,
+    eventually,
+    port_of,
+    probes_per_reconnection,
+    proxy,
+    transport,
+)
 
 pytestmark = [pytest.mark.system, pytest.mark.usefixtures("each_scheme")]
 
@@ -134,4 +141,5 @@ async def test_a_dead_connection_is_replaced_regardless_of_the_bytes_in_flight(
             await client.call("a", bytes(LARGE), 0.1, bulk=True)
         assert trio.current_time() - began > 1
         assert await eventually(lambda: client.call("a", b"y", 5, bulk=True)) == b"y"
-        assert between.accepted == 3, "the second is the one for what does not wait"
+        connections = between.accepted - probes_per_reconnection()
+        assert connections == 3, "the second is the one for what does not wait"

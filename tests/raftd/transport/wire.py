@@ -203,5 +203,10 @@ async def proxy(port: int) -> AsyncIterator[Proxy]:
         nursery.cancel_scope.cancel()
 
 
+def probes_per_reconnection() -> int:
+    """Without TLS, a probe precedes each connection except the first."""
+    return int(SCHEME == "tcp")
+
+
 def port_of(opened: Transport) -> int:
     return int(opened.address.rpartition(":")[2])
