@@ -90,6 +90,8 @@ class Degradation:
                 await core.roles_changed.park()
             if led and (state.role is not LEADER or state.current_term != led):
                 self._lost_leadership()
+            if state.leader is not None:
+                backoff.leader_elected(is_other=state.leader != state.name)
             if not self._may_step_down:
                 self._suspicions, self._slow_since = {}, math.inf
             self._health.update()
