@@ -98,11 +98,14 @@ class Members:
         if dry_run or _is_refused(report, force):
             return report
         before, _ = self._state.configurations[-1]
+        term = self._state.current_term
         try:
             return await self._ask(change, False, force, deadline)
         except OutcomeUnknown:
             with trio.move_on_at(deadline):
-                return self._done(report, change, await self._find(change, before))
+                index = await self._find(change, before, term)
+                if index is not None:
+                    return self._done(report, change, index)
             raise
 
     async def _poll_excluded(self, voters: Iterable[str], deadline: float) -> dict[str, str]:
@@ -124,9 +127,10 @@ class Members:
         )
         return _decode_report(response.report)
 
-    async def _find(self, change: MembershipChange, before: int) -> int:
+    async def _find(self, change: MembershipChange, before: int, term: int) -> int | None:
         """Wait for an entry after `before` that began this change, and until the change is
-        complete. Returns the entry's index."""
+        complete. Returns the entry's index, or None once a leader after `term` has committed an
+        entry without the change."""
         state = self._state
         if change == RemoveMember(state.name) and self._peers.trusted.roster is not None:
             # The others refuse this node from now on, so its log never shows the completed change.
@@ -138,6 +142,8 @@ class Members:
                 if index > before and _begins(change, old, index, new):
                     await self._wait(index, state.log.term(index), change)
                     return index
+            if (state.log.term(state.commit_index) or 0) > term:
+                return None
             await self._core.progressed.park()
 
     # ---- on the leader
