@@ -124,8 +124,8 @@ class Port:
     def _begin(self, call: Call) -> None:
         if self._reject_if_stuck(call):
             return
-        if call.needs_leader and self.api.endpoints.awaits_first_leader:
-            call.spawn(partial(self._begin_with_first_leader, call))
+        if call.needs_leader and self.api.endpoints.expects_leader:
+            call.spawn(partial(self._begin_with_leader, call))
         else:
             self.callers.begin(call)
 
@@ -141,12 +141,12 @@ class Port:
         call.end(GrpcStatus(Grpc.UNAVAILABLE, f"raftd: {reason}"))
         return True
 
-    async def _begin_with_first_leader(self, call: Call) -> None:
-        """Wait for the first leader since this node started, then begin the call.
+    async def _begin_with_leader(self, call: Call) -> None:
+        """Wait for the leader that this node expects, then begin the call.
 
         After a restart, clients reconnect sooner than the leader does, and some of them treat
         "no leader" as the end of a watch."""
-        await self.api.endpoints.first_leader(call.timeout)
+        await self.api.endpoints.wait_for_leader(call.timeout)
         self.scheduler.soon(partial(self.callers.begin, call))
 
     def header(self, revision: int | None = None) -> Message:

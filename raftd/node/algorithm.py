@@ -60,6 +60,10 @@ class Algorithm:
         self._raft.unanswered(trio.current_time(), peer, request_id)
         self.changed()
 
+    def peer_exited(self, peer: str) -> None:
+        self._raft.peer_exited(trio.current_time(), peer)
+        self.changed()
+
     def timed_out(self) -> None:
         self._raft.timed_out(trio.current_time())
         self.changed()

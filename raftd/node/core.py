@@ -74,21 +74,23 @@ class Core:
     """In trio's seconds. The function is looked up late, because the simulation replaces it."""
 
     @property
-    def awaits_first_leader(self) -> bool:
-        """Whether this node knows no leader but has only just started, so the cluster may well
-        have one."""
-        return self.state.leader is None and trio.current_time() < self._starting_until
+    def expects_leader(self) -> bool:
+        """Whether this node knows no leader, but will probably know one in a moment, because the
+        node has just started or its leader has just exited."""
+        return self.state.leader is None and trio.current_time() < self._leader_expected_until
 
-    async def first_leader(self, timeout: float) -> None:
-        """Wait while `awaits_first_leader`, for at most `timeout` seconds."""
-        with trio.move_on_at(min(self._starting_until, trio.current_time() + timeout)):
+    async def wait_for_leader(self, timeout: float) -> None:
+        """Wait while `expects_leader`, for at most `timeout` seconds."""
+        with trio.move_on_at(min(self._leader_expected_until, trio.current_time() + timeout)):
             while self.state.leader is None:
                 await self.roles_changed.park()
 
     @property
-    def _starting_until(self) -> float:
-        """The end of the startup period. It allows for a split vote if all nodes start together."""
-        return self.started_at + 2 * self.settings.raft.election_timeout[1]
+    def _leader_expected_until(self) -> float:
+        """When `expects_leader` ends. After a start, this allows for a split vote if all nodes
+        start together."""
+        shortest, longest = self.settings.raft.election_timeout
+        return max(self.started_at + 2 * longest, self.state.leader_exited_at + shortest)
 
     @property
     def phase(self) -> float:

@@ -127,6 +127,11 @@ class Raft:
         append_entries.unanswered(self.state, peer, request_id)
         request_vote.unanswered(self.state, now, peer)
 
+    def peer_exited(self, now: float, peer: str) -> None:
+        """Report that the process of `peer` has probably exited. Safety does not depend on it."""
+        self._now = now
+        request_vote.peer_exited(self.state, now, peer)
+
     def timed_out(self, now: float) -> None:
         """Report that the deadline of the last update has passed. Calls before it do no harm."""
         self._now = now

@@ -10,6 +10,10 @@ from raftd.raft.messages import RequestVoteRequest, RequestVoteResponse
 from raftd.raft.roles import become_follower
 from raftd.raft.state import Role, State
 
+EXIT_DELAY = (0.1, 0.5)
+"""The range of the delay between a leader's exit and the pre-votes, in heartbeat intervals. It lets
+the other voters notice the exit too, and makes it unlikely that two of them campaign together."""
+
 
 def start_pre_election(state: State, now: float) -> None:
     """Ask whether this server could win an election, without raising any term (thesis 9.6)."""
@@ -22,6 +26,22 @@ def start_pre_election(state: State, now: float) -> None:
     state.detail("asks for pre-votes for term %d", state.current_term + 1)
     _ask(state, state.peers, state.current_term + 1, pre_vote=True, transfer=False)
     _count(state, now)
+
+
+def peer_exited(state: State, now: float, peer: str) -> None:
+    """Forget the leader and campaign soon, if the leader's process seems to have exited.
+
+    The hint may be wrong. In that case, the voters that still hear the leader refuse their
+    pre-votes, and the leader's next request restores the usual election timeout. A reluctant server
+    keeps its timeout, and forgets the leader only so that it can vote."""
+    if state.role is not Role.FOLLOWER or state.leader != peer:
+        return
+    state.note(f"has lost its leader: {peer} refuses connections", "info")
+    state.leader = None
+    state.leader_exited_at = now
+    if not state.is_reluctant:
+        delay = state.settings.heartbeat_interval * state.random.uniform(*EXIT_DELAY)
+        state.election_deadline = min(state.election_deadline, now + delay)
 
 
 def unanswered(state: State, now: float, peer: str) -> None:
@@ -115,6 +135,10 @@ def handle_response(state: State, now: float, sender: str, response: RequestVote
     expected = state.current_term + 1 if granted_pre_vote else state.current_term
     asking = Role.PRE_CANDIDATE if response.pre_vote else Role.CANDIDATE
     if response.term != expected or state.role is not asking:
+        return
+    is_early = now - state.leader_exited_at < state.settings.election_timeout[0]
+    if response.pre_vote and not response.vote_granted and is_early:
+        unanswered(state, now, sender)  # The voter may not have noticed the leader's exit yet.
         return
     state.votes.setdefault(sender, response.vote_granted)
     _count(state, now)

@@ -146,6 +146,8 @@ class State:
         self.leader: str | None = None
         self.commit_index = max(commit_index, recovered.snapshot.last_included_index)
         self.last_leader_contact = -math.inf
+        self.leader_exited_at = -math.inf
+        """When this server last forgot a leader because its process seemed to have exited."""
         self.election_deadline = -math.inf
         self.leader_commit = 0
         """The commit index in the leader's last request. This server may lack those entries."""

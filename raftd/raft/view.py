@@ -82,6 +82,9 @@ class View(Protocol):
     def last_leader_contact(self) -> float: ...
 
     @property
+    def leader_exited_at(self) -> float: ...
+
+    @property
     def term_start_index(self) -> int: ...
 
     @property

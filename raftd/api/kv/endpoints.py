@@ -94,12 +94,13 @@ class Endpoints:
         return state.leader if is_heard else None
 
     @property
-    def awaits_first_leader(self) -> bool:
-        """Whether the node has just started, and has not heard from a leader yet."""
-        return self._node.core.awaits_first_leader
+    def expects_leader(self) -> bool:
+        """Whether the node knows no leader because it has just started, or its leader has just
+        exited."""
+        return self._node.core.expects_leader
 
-    async def first_leader(self, timeout: float) -> None:
-        await self._node.core.first_leader(timeout)
+    async def wait_for_leader(self, timeout: float) -> None:
+        await self._node.core.wait_for_leader(timeout)
 
     @property
     def election_timeout(self) -> float:

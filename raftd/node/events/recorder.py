@@ -232,9 +232,10 @@ class Recorder:
         elif self._reason[0].startswith("disk"):
             reason = "disk"
         elif not state.configuration.is_voter(state.name) and self._leader != state.name:
-            # A learner is not asked for its vote, so it sees only whether there was a silence.
-            silence = trio.current_time() - self._peers.heard.get(self._leader, -math.inf)
-            reason = "transfer" if silence < self._timeout else "timeout"
+            # A learner is not asked for its vote, so it sees only a silence or an exit.
+            heard = self._peers.heard.get(self._leader, -math.inf)
+            is_silent = trio.current_time() - heard >= self._timeout
+            reason = "timeout" if is_silent or state.leader_exited_at >= heard else "transfer"
         else:
             reason = "transfer" if self._core.raft.transfer_term == self._term else "timeout"
         self.elections[reason] += 1

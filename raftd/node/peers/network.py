@@ -14,6 +14,8 @@ from raftd.transport.trust import OwnKey, Trust, VerifiedPeer
 class Network(Protocol):
     """The methods of `raftd.transport.transport.Transport` that a node uses."""
 
+    on_peer_exit: Callable[[str], object]
+
     async def serve(
         self,
         handler: Callable[[bytes, VerifiedPeer | None], Future[bytes | None]],

@@ -76,6 +76,7 @@ class Peers:
         self.trusted = Trusted(core, keys, network)
         self._network = network
         self.open_spare, self.has_spare = network.open_spare, network.has_spare
+        network.on_peer_exit = core.raft.peer_exited
         self._raft = core.raft
         self._state = core.state
         self._disk = core.disk

@@ -46,13 +46,14 @@ def at_leader(
 ) -> Future[T]:
     """Return the leader's response. On the leader, `here` produces it. Fails with CallFailed.
 
-    A node that has just started waits for its first leader, for up to half of `timeout`."""
-    if not core.awaits_first_leader:
+    After its start or its leader's exit, a node waits for a leader for up to half of `timeout`.
+    """
+    if not core.expects_leader:
         return at_known_leader(core, peers, request, here, expected, timeout)
 
     async def wait_and_ask() -> T:
         deadline = trio.current_time() + timeout
-        await core.first_leader(timeout / 2)
+        await core.wait_for_leader(timeout / 2)
         left, shortened = max(0.0, deadline - trio.current_time()), request
         if hasattr(request, "timeout_ms"):
             shortened = msgspec.structs.replace(request, timeout_ms=int(left * 1000))

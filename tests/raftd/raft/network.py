@@ -137,6 +137,11 @@ class Network:
         late = "update" in node.held
         assert late or node.deadline > self.now, f"{name} would be called for ever"
 
+    def report_exit(self, name: str, peer: str) -> None:
+        """Tell `name` that the process of `peer` has exited, whether or not that is true."""
+        self[name].running.peer_exited(self.now, peer)
+        self.settle(name)
+
     def propose(self, name: str, *payloads: bytes) -> tuple[int, int]:
         where = self[name].running.propose(self.now, payloads)
         self.settle(name)

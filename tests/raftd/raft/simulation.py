@@ -84,6 +84,8 @@ class Simulation:
             (6, self.release),
             (8, self.save_one),
         ]
+        if seed % 3 == 2:
+            actions.append((4, self.report_exit))
         # some runs are calm and get far, in others nodes crash all the time
         trouble = self.random.choice((1, 1, 4))
         faults = {self.lose, self.crash, self.cut, self.transfer}
@@ -95,6 +97,12 @@ class Simulation:
             action()
             self.look()
         self.recover()
+
+    def report_exit(self) -> None:
+        """Tell some nodes that their leader has exited, which is usually wrong."""
+        for node in self.network.up:
+            if node.state.leader is not None and self.random.random() < 0.7:
+                self.network.report_exit(node.name, node.state.leader)
 
     def look(self) -> None:
         """Check what clients have been told by now."""

@@ -90,4 +90,4 @@ def renewal_is_not_repeated(patches):
 
 @mutation("a node that has just started reports no leader", story=stories.transfer_after_a_restart)
 def no_wait_for_the_first_leader(patches):
-    patches.set(Core, "awaits_first_leader", False)
+    patches.set(Core, "expects_leader", False)
