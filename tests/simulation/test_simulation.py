@@ -50,7 +50,7 @@ def test_every_kind_of_fault_has_happened() -> None:
     faults = Counter()
     for seed in range(BATCH * BATCHES):
         faults.update(known_run(seed).faults)
-    missing = [fault for fault in (*FAULTS, "membership") if not faults[fault]]
+    missing = [fault for fault in (*FAULTS, "membership", "false exit") if not faults[fault]]
     assert not missing
     for situation in (
         "entries truncated",

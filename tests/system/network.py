@@ -106,6 +106,12 @@ class Network:
         packets = f"ip saddr {self.addresses[source]} ip length > {above_bytes}"
         self._nft(target, f"add rule inet cuts input {packets} drop")
 
+    def reject(self, sources: Iterable[str], target: str, port: int) -> None:
+        """Reset the connections from `sources` to this port of `target`, and refuse new ones."""
+        addresses = ", ".join(self.addresses[source] for source in sources)
+        packets = f"ip saddr {{ {addresses} }} tcp dport {port}"
+        self._nft(target, f"add rule inet cuts input {packets} reject with tcp reset")
+
     def slow_down(self, name: str, kbit: int) -> None:
         """Limit what is sent to `name`, to so many kbit/s. Call this before `name` is started: it
         then accepts only a little data at a time, so that no packets are lost. Otherwise the test

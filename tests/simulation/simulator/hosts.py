@@ -96,6 +96,8 @@ class Hosts:
         if host.process is not None:
             self._world.checker.ends(host.process)
             host.process.die()
+            if not power:
+                self._world.network.close_connections(host.name)
         host.files.dead = True
         if power:
             host.files.lose_power()

@@ -26,6 +26,7 @@ class Nemesis:
             "one-way cut": self._one_way_cut,
             "partition": self._partition,
             "isolation": self._isolation,
+            "false exit": self._false_exit,
             "pause": self._pause,
             "frozen leader": self._freeze_leader,
             "kill": self._kill,
@@ -114,6 +115,15 @@ class Nemesis:
     def _split(self, one: list[str], other: list[str], kind: str) -> None:
         pairs = [(a, b) for a in one for b in other]
         self.cut(kind, pairs + [(b, a) for a, b in pairs])
+
+    def _false_exit(self) -> None:
+        """A firewall resets the connections of some nodes to the victim, and rejects new ones."""
+        victim = self.victim().name
+        for process in self._world.up:
+            if process.name != victim and self._random.random() < 0.7:
+                self._world.count("false exit")
+                self._world.say(f"{process.name} is told that {victim} has exited")
+                process.enter(process.port.report_exit, victim)
 
     # ---- processes
 

@@ -12,6 +12,7 @@ import math
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from random import Random
 from typing import TYPE_CHECKING, Any
 
 import trio
@@ -21,6 +22,7 @@ from raftd.scheduler.future import Future
 from raftd.scheduler.scheduler import Timer
 from raftd.state_machine import features
 from raftd.transport import spares
+from raftd.transport.dialers import RETRY_DELAYS
 from raftd.transport.transport import RECEIVERS, Unreachable
 from raftd.transport.trust import OwnKey, Trust, VerifiedPeer
 from raftd.wire import codec
@@ -72,6 +74,7 @@ class Port:
         self._spares: dict[str, float] = {}
         """When each spare connection was opened."""
         self.handler: Handler | None = None
+        self.on_peer_exit: Callable[[str], object] = bool
         self.receivers = RECEIVERS
         """Those that are free. Without one, a request is lost."""
         self.anonymous = None
@@ -146,6 +149,13 @@ class Port:
         for call in [call for call in self._calls if call.to == name]:
             self.end(call, call.fail, f"{name} was removed")
 
+    def report_exit(self, name: str) -> None:
+        """The connection to this peer has closed, and a new one was refused."""
+        for call in [call for call in self._calls if call.to == name]:
+            self.end(call, call.fail, f"the connection to {name} was closed")
+        if name in self._peers:
+            self.on_peer_exit(name)
+
     def break_connections(self) -> None:
         """Everything under way is lost, and is known to be."""
         for call in list(self._calls):
@@ -200,6 +210,7 @@ class Network:
         self._world = world
         self._random = world.random
         plan = world.plan
+        self._exit_random = Random(f"exits {plan.seed}")
         self._latency = plan.latency
         self.drop = plan.rates.get("drop", 0.0)
         self.duplicate = plan.rates.get("duplicate", 0.0)
@@ -234,6 +245,19 @@ class Network:
         self.drop = self.duplicate = self.delay = self.late_votes = 0.0
         for process in self._world.up:
             process.enter(process.port.break_connections)
+
+    def close_connections(self, name: str) -> None:
+        """A process has exited on a running host. The others notice that when they reconnect."""
+        for process in self._world.up:
+            delay = RETRY_DELAYS[0] + self._latency * self._exit_random.uniform(3.0, 9.0)
+            self._world.after(delay, self._reconnect, process, name)
+
+    def _reconnect(self, process: Process, name: str) -> None:
+        link = process.name, name
+        is_cut = {link, link[::-1]} & self.cut or link in self.blocked
+        is_back = any(each.name == name for each in self._world.up)
+        if not (is_cut or is_back):
+            process.enter(process.port.report_exit, name)
 
     def request(self, call: Call) -> None:
         """Bring it to whoever has that name."""

@@ -288,7 +288,7 @@ THEMES: dict[str, dict[str, float]] = {
 def plan(seed: int) -> Plan:
     random = Random(f"plan {seed}")
     theme = random.choice(("", "", "", "", *list(THEMES)[1:]))
-    rates = _rates(random) | THEMES[theme] | _membership(seed)
+    rates = _rates(random) | THEMES[theme] | _membership(seed) | _false_exits(seed)
     if "membership" in rates:
         rates.pop("bit rot", None)
     snapshots = theme in {"snapshots", "rot"} or random.random() < 0.7
@@ -423,6 +423,13 @@ def _settings(random: Random, *, small: bool) -> Settings:
         tail_bytes=random.choice((0, 300, 1000, 5000)) if small else 1 << 20,
         snapshot_chunk_bytes=random.choice((2000, 4000, 8000, 1 << 16)),
     )
+
+
+def _false_exits(seed: int) -> dict[str, float]:
+    """In every fifth seed, nodes are told that a running peer has exited."""
+    if seed % 5 != 2:
+        return {}
+    return {"false exit": Random(f"false exits {seed}").choice((0.3, 1.0, 3.0))}
 
 
 def _membership(seed: int) -> dict[str, float]:
