@@ -13,18 +13,20 @@
     blackouts      how often a network blackout of the holder interrupts its address
     pauses         the same for pauses of the holder's daemons, and of the whole host
     recovery       how long clients wait after a short fault, in a third as many runs
+    short-faults   moves, interruptions and overlaps in cuts, freezes and outages of 2.2 to 12 s
     idle           the CPU use of the idle hosts, compared with the previous release
     load           CPU and disk load with network blackouts
 
 It prints each result when it is known, and a table at the end. docs/reference/performance.md
 describes the method. The exit status is 1 if a row could not be measured, if two hosts had one of
-raftd's addresses although no holder was paused, or if a fault that must move nothing has
-interrupted an address or service.
+raftd's addresses (except after the paused holder of `recovery`), or if a fault that must move
+nothing has interrupted an address or service.
 """
 
 import argparse
 import os
 import random
+import re
 import shutil
 import statistics
 import sys
@@ -39,6 +41,7 @@ from tests.hosts.package import debian, earlier, faults
 from tests.hosts.package import failover_nginx as nginx
 from tests.hosts.package import failover_recovery as recovery
 from tests.hosts.package import failover_scenarios as scenarios
+from tests.hosts.package import failover_short_faults as short_faults
 from tests.hosts.package.failover_lab import KEEPALIVED, RAFTD, SHORT_TTL, Lab
 from tests.hosts.package.long_run import say
 from tests.hosts.package.machine import Failed
@@ -46,6 +49,7 @@ from tests.hosts.package.machine import Failed
 JOURNALS = Path("build/failover")
 BLACKOUT_S = 1.3
 IDLE_S = 60
+CONTENDERS = ("raftd", "short-ttl", "keepalived")
 PAUSES = {
     "pause of raftd": scenarios.pause_of_raftd,
     "pause of the agent, or of keepalived": scenarios.pause_of_agent,
@@ -172,6 +176,22 @@ class Bench:
                     after = _median_and_range([wait.after_fault_s for wait in waits])
                     self._cell(title, contender, f"{after} after the fault; {total} in total")
 
+    def short_faults(self):
+        titles = [title for title in short_faults.FAULTS if re.search(self._options.only, title)]
+        if not titles:
+            raise Failed(f"--only matches none of: {', '.join(short_faults.FAULTS)}")
+        with self._lab(*self._chosen("raftd", "keepalived")) as lab:
+            series = short_faults.Series(lab, self._chance)
+            for title in titles:
+                runs = []
+                for number in range(self._options.rounds):
+                    run = series.run_round(short_faults.FAULTS[title], leads=number % 2 == 1)
+                    runs.append(run)
+                    self._progress(title, {contender: run[contender].report for contender in run})
+                for contender in lab.contenders:
+                    rounds = [run[contender] for run in runs]
+                    self._cell(title, contender, short_faults.describe(rounds))
+
     def idle(self):
         if reason := history.why_missing(history.PREVIOUS):
             raise Failed(reason)
@@ -236,8 +256,14 @@ class Bench:
                         (JOURNALS / f"{self._row}-{node}.log").write_text(host.whole_journal())
                     say(f"the journals are in {JOURNALS}")
 
+    def _chosen(self, *defaults):
+        """Return the contenders that --contenders names, or else those that `defaults` names."""
+        by_name = dict(zip(CONTENDERS, (self._raftd, SHORT_TTL, KEEPALIVED), strict=True))
+        names = self._options.contenders or defaults
+        return [contender for name, contender in by_name.items() if name in names]
+
     def _takeovers(self, name, fault):
-        with self._lab(self._raftd, SHORT_TTL, KEEPALIVED) as lab:
+        with self._lab(*self._chosen(*CONTENDERS)) as lab:
             for title, leads in ((f"{name} of the holder", False), (f"{name} of the leader", True)):
                 runs = []
                 for _ in range(self._options.rounds):
@@ -331,6 +357,10 @@ def _options():
     )
     parser.add_argument("rows", nargs="*", metavar="ROW", default=rows)
     parser.add_argument("--rounds", type=int, default=30, help="runs for each result (30)")
+    parser.add_argument(
+        "--contenders", nargs="+", choices=CONTENDERS, help="of power-cut, partition, short-faults"
+    )
+    parser.add_argument("--only", default="", help="a regular expression that selects short-faults")
     parser.add_argument("--lengths", type=float, nargs="+", help="seconds of blackouts and pauses")
     parser.add_argument("--seconds", type=float, default=60, help="of frozen-disks, link-cut (60)")
     parser.add_argument("--minutes", type=float, default=30, help="of load; 0 omits it (30)")

@@ -38,7 +38,7 @@ def end_backoffs(lab):
         lab.lead(node)
 
 
-def _unplug(lab, nodes, seconds, *, pause=False):
+def unplug(lab, nodes, seconds, *, pause=False):
     """Unlike in a blackout, the client cannot reach these hosts either."""
     with ExitStack() as stack:
         for node in nodes:
@@ -56,12 +56,12 @@ def _kill_daemons(lab, holder):
 
 
 FAULTS = {
-    "switch off for 3 s": lambda lab, _: _unplug(lab, lab.hosts, 3),
-    "switch off for 10 s": lambda lab, _: _unplug(lab, lab.hosts, 10),
-    "switch off for 30 s": lambda lab, _: _unplug(lab, lab.hosts, 30),
-    "holder unplugged for 3 s": lambda lab, holder: _unplug(lab, [holder], 3),
-    PAUSED_HOLDER: lambda lab, holder: _unplug(lab, [holder], 3, pause=True),
-    "all hosts paused for 5 s": lambda lab, _: _unplug(lab, lab.hosts, 5, pause=True),
+    "switch off for 3 s": lambda lab, _: unplug(lab, lab.hosts, 3),
+    "switch off for 10 s": lambda lab, _: unplug(lab, lab.hosts, 10),
+    "switch off for 30 s": lambda lab, _: unplug(lab, lab.hosts, 30),
+    "holder unplugged for 3 s": lambda lab, holder: unplug(lab, [holder], 3),
+    PAUSED_HOLDER: lambda lab, holder: unplug(lab, [holder], 3, pause=True),
+    "all hosts paused for 5 s": lambda lab, _: unplug(lab, lab.hosts, 5, pause=True),
     "daemon killed on the holder": _kill_daemons,
 }
 """Each function is called with the lab and the holder, and returns when its fault has ended."""
@@ -71,8 +71,12 @@ def measure(lab, holder, fault):
     """Return each contender's `Wait`."""
     began = time.monotonic()
     fault(lab, holder)
-    ended = time.monotonic()
-    time.sleep(OBSERVED_S)
+    return observe(lab, began, time.monotonic(), OBSERVED_S)
+
+
+def observe(lab, began, ended, seconds):
+    """Return each contender's `Wait` for a past fault, after observing for at least `seconds`."""
+    time.sleep(seconds)
     lab.settle()
     waits = {}
     for contender in lab.contenders:
