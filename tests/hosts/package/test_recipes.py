@@ -18,11 +18,21 @@ from tests.hosts.package import debian
 from tests.hosts.package.ansible import PACKAGES
 from tests.hosts.package.elected import moves_from
 from tests.hosts.package.hosts import ADDRESSES, CLIENT, Hosts
-from tests.hosts.package.pages import DOCS, follow, recipe, subsection_of
+from tests.hosts.package.pages import (
+    DOCS,
+    check_examples,
+    follow,
+    recipe,
+    section_of,
+    subsection_of,
+)
 
 pytestmark = pytest.mark.long
 
 PUBLIC = "203.0.113.10"
+TUTORIAL = DOCS / "tutorials/getting-started.md"
+HOSTNAME = "; hostname() { echo $NODE; }"
+"""The commands would otherwise get the name of this machine, not that of their host."""
 
 
 @pytest.fixture
@@ -34,18 +44,29 @@ def hosts(system, shared, tmp_path):
         yield hosts
 
 
-def test_the_service_of_the_getting_started_tutorial_moves_and_fails_over(system, shared, tmp_path):
+def test_the_address_and_the_service_of_the_getting_started_tutorial_fail_over(
+    system, shared, tmp_path
+):
     tree = debian.system(system.name.partition("-")[0], "nginx-light", "curl")
     with Hosts.boot(tree, shared, tmp_path) as hosts:
         for host in hosts.values():
             host.sh("dpkg -i /shared/raftd.deb")
-        # The commands run with the name of this machine, not with that of their host.
-        hostname = "; hostname() { echo $NODE; }"
-        follow((DOCS / "tutorials/getting-started.md").read_text(), hosts, hostname)
+        first = hosts["node1"]
         fetch = "curl --silent --fail --max-time 1 http://192.0.2.10/"
+        follow(section_of(TUTORIAL, "Step 2"), hosts)
+        follow(section_of(TUTORIAL, "Step 3"), hosts, HOSTNAME)
+        check_examples(first, section_of(TUTORIAL, "Step 4"))
+        check_examples(first, section_of(TUTORIAL, "Step 5"))
+        hosts.cut("node2")
+        assert hosts["node3"].until(fetch) in {"node1", "node3"}
+        first.until("raftctl explain 192.0.2.10")
+        hosts.heal("node2")
+        hosts["node2"].until("raftctl kv range none/")
+
+        elected = section_of(TUTORIAL, "Step 6")
+        follow(elected, hosts)
         assert hosts["node3"].until(fetch) == "node1"
-        hosts["node3"].until("raftctl units move nginx node2")
-        assert hosts["node3"].until(fetch) == "node2"
+        check_examples(first, elected)
         hosts.power_off("node2")
         assert hosts["node3"].until(fetch) in {"node1", "node3"}
 
@@ -55,8 +76,7 @@ def test_the_dump_of_an_elected_service_runs_on_its_holder(system, shared, tmp_p
     with Hosts.boot(tree, shared, tmp_path) as hosts:
         for host in hosts.values():
             host.sh("dpkg -i /shared/raftd.deb")
-        tutorial = (DOCS / "tutorials/getting-started.md").read_text()
-        follow(tutorial, hosts, "; hostname() { echo $NODE; }")
+        follow(TUTORIAL.read_text(), hosts, HOSTNAME)
         first = hosts["node1"]
         naive = "[Unit]\nAfter=nginx.service\n[Service]\nExecStart=true\n"
         first.write("/etc/systemd/system/naive.service", naive)
