@@ -8,8 +8,9 @@ from collections.abc import Iterator, Sequence
 
 from tests.hosts.chaos.actions.troubles import TROUBLES
 
-_ORDER = {"needrestart-on-all": -1, "power-cut-of-all": 1}
-"""Only the first action of a round can check that nothing moves. A power cut leaves no host."""
+_ORDER = {"needrestart-on-all": -3, "short-freeze": -2, "short-outage": -1, "power-cut-of-all": 1}
+"""Only the first action of a round can check that nothing moves, and short faults must precede
+lasting ones. A power cut leaves no host."""
 
 
 def rounds(seed: int, names: Sequence[str]) -> Iterator[list[str]]:
