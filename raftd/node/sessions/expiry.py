@@ -2,6 +2,12 @@
 
 The first question only prevents a needless close, for example if the holder cannot reach the leader
 but does reach a majority. Safety depends on the second one: see raftd.node.sessions.
+
+After an outage of all hosts, a leader finds every lease overdue, although the holders' renewals are
+about to arrive. A holder therefore has a head start of three ticks after the first question about
+its silence. That delays only a leader that is new or was paused, because any other leader has been
+asking for much longer. If a voter already remembers the silence (evidence.py), the holder has had
+its head start, so leaders that keep crashing cannot postpone a failover.
 """
 
 from __future__ import annotations
@@ -29,6 +35,7 @@ POLL_INTERVAL = 0.5
 """The most seconds between two checks. It is less than the shortest TTL of a new lease."""
 MAX_ENDED = 1000
 """The most leases in one question and one entry."""
+HEAD_START_TICKS = 3
 
 
 def limit(lease: Lease) -> float:
@@ -59,10 +66,13 @@ class Expiry:
         self._append = append
         self._postponed: dict[int, float] = {}
         """When to ask again about leases that were not overdue on a majority."""
+        self._head_starts: dict[int, float] = {}
+        """For leases that are late: until when this leader does not close them."""
 
     async def run(self) -> None:
         while True:
             if self._state.role is not LEADER:
+                self._head_starts.clear()
                 await self._core.roles_changed.park()
             elif not self._voter.leases:
                 await self._voter.refreshed.park()
@@ -78,6 +88,11 @@ class Expiry:
             id_: max(self._until_late(lease, now), self._postponed.get(id_, now) - now)
             for id_, lease in self._voter.leases.items()
         }
+        self._head_starts = {
+            lease.id: self._head_starts[lease.id]
+            for lease in self._leases(self._head_starts)
+            if self._until_late(lease, now) <= 0
+        }
         due = [id_ for id_, seconds in left.items() if seconds <= 0][:MAX_ENDED]
         if not due:
             await trio.sleep(max(0.001, min(POLL_INTERVAL, *left.values())))
@@ -85,8 +100,10 @@ class Expiry:
         for lease in self._leases(due):
             self._postponed[lease.id] = now + tick(lease.ttl_ms) / 2
         still_open = [lease for lease in self._leases(due) if not lease.closed]
-        if overdue := await self._overdue("ask", still_open):
-            await self._commit(LeaseExpire(tuple(lease.id for lease in overdue)))
+        overdue = await self._overdue("ask", still_open)
+        # `now` is from before the question, so only a question after the head start counts.
+        if ids := [lease.id for lease in overdue if self._head_starts.get(lease.id, now) <= now]:
+            await self._commit(LeaseExpire(tuple(ids)))
         closed = [lease for lease in self._leases(due) if lease.closed]
         if overdue := await self._overdue("refuse", closed):
             ended = tuple((lease.id, lease.granted) for lease in overdue)
@@ -170,8 +187,12 @@ class Expiry:
         left = []
         for at, lease in enumerate(leases):
             silence_ms = silence_in(responses, at, late(lease) * 1000)
+            is_remembered = any(response.silences_ms[at] for response in responses)
+            if not is_remembered:
+                ends_at = trio.current_time() + HEAD_START_TICKS * tick(lease.ttl_ms)
+                self._head_starts.setdefault(lease.id, ends_at)
             # A silence of 0 is sent too if a voter remembers an earlier one, which it then forgets.
-            if silence_ms or any(response.silences_ms[at] for response in responses):
+            if silence_ms or is_remembered:
                 silences.append((lease.id, silence_ms))
             enough = max(limit(lease), lease.ttl_ms / 1000 + GRACE)
             left.append(0 if _is_overdue(ballot, at, lease) else enough - silence_ms / 1000)
