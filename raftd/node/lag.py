@@ -36,7 +36,7 @@ class Lag:
         self._awaited = 0
         """The entry that was committed when `seconds` began to count."""
         self._still_behind = trio.lowlevel.ParkingLot()
-        self._others_applied = 0
+        self.others_applied = 0
         """The newest entry that another node is known to have applied."""
         self.seconds = 0.0
         """How long this node has been behind; 0 if it is keeping up."""
@@ -70,7 +70,7 @@ class Lag:
     def saw_applied(self, index: int) -> None:
         """Note that some node has applied this entry. The voters renew the sessions of a node that
         cannot reach the leader, so that node must learn from them that it is behind."""
-        self._others_applied = max(self._others_applied, index)
+        self.others_applied = max(self.others_applied, index)
 
     async def run(self) -> None:
         while True:
@@ -90,9 +90,9 @@ class Lag:
         if health.problem is not None or health.wrong_state is not None:
             self.seconds += self._interval
         elif self._applier.applied_index >= self._awaited:
-            self._awaited = max(state.commit_index, state.leader_commit, self._others_applied)
+            self._awaited = max(state.commit_index, state.leader_commit, self.others_applied)
             self.seconds = 0.0
-        elif state.leader is not None or self._applier.applied_index < self._others_applied:
+        elif state.leader is not None or self._applier.applied_index < self.others_applied:
             self.seconds += self._interval
 
     def _check_commits(self) -> None:

@@ -48,6 +48,15 @@ _CAPABILITIES = {"kills_slices": True, "checks_disks": True}
 """Without these fields in a report, a node of raftd 0.7 reports the agent as too old to be safe."""
 
 
+class Gap(NamedTuple):
+    """A suspension from which a set has resumed. The times are on the holder's CLOCK_BOOTTIME."""
+
+    last_up_ms: int
+    """When the set was last in service, while its host was still in contact with the cluster."""
+    withdrawn_ms: int
+    restored_ms: int
+
+
 class Report(NamedTuple):
     """An agent's report, which is stored as a JSON object with these fields and `PlainWarnings`."""
 
@@ -117,6 +126,10 @@ class Report(NamedTuple):
     """How long before this report the set was last seen in service, if it has stopped since."""
     stop_age_ms: int = 0
     """How long before this report the set was first seen out of service."""
+    gaps: tuple[Gap, ...] = ()
+    """The suspensions since the last report. A write that is repeated lists them again."""
+    clock_ms: int = 0
+    """The time of this report on the clock of `gaps`, or 0 if there are none."""
     preflight: str = ""
     """The state of a standby's preflight command, with the values of `check`. Empty if there is no
     such command, and on the holder. No agent acts on another's result."""

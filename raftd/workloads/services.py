@@ -32,6 +32,8 @@ _PLANNED = {FIRST_START, WAS_MOVED, WAS_DRAINED, AGENT_STOPPED, WATCHDOG_DAEMON_
 
 FLAP_COUNT, FLAP_WINDOW_S = 3, 300
 """A set is flapping if its health check has stopped it this often within this time."""
+SUSPENSION_S = 15.0
+"""How long after its deadline the holder of a set of addresses tries to resume its lease."""
 
 
 class Candidate(NamedTuple):

@@ -10,6 +10,7 @@ from raftd.quantities import duration_rounded_up
 # The causes of outages that began before anything was recorded.
 CHECK = "check"
 SILENT = "silent"
+SUSPENDED = "suspended"
 
 LEASE_EXPIRED = "stopped responding or lost its quorum, and its lease expired"
 
@@ -31,7 +32,8 @@ class Outage(NamedTuple):
     end_ms: int | None = None
     node: str | None = None
     code: str | None = None
-    """CHECK if the health check failed, or SILENT if the lease of `previous` expired."""
+    """CHECK if the health check failed, SILENT if the lease of `previous` expired, or SUSPENDED if
+    `previous` withdrew the set's addresses and then resumed its lease."""
     is_left_over: bool = False
     """`previous` has rebooted or has a new agent, but its former lease still has the lock."""
     unconfirmed: frozenset[str] = frozenset()
@@ -53,6 +55,8 @@ class Outage(NamedTuple):
         when = f"from {self._start_in_words()} {end}, for {self.length(now_ms)}"
         if self.code == SILENT:
             when += f": {self.previous} {LEASE_EXPIRED}"
+        elif self.code == SUSPENDED:
+            when += f": {self.previous} could not renew its lease in time, but kept the lock"
         elif self.code == CHECK:
             when += f": the check failed on {self.previous}"
         elif self.earliest_ms is None:

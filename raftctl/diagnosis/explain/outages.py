@@ -21,6 +21,7 @@ from raftctl.diagnosis.explain.agent_keys import AgentKeys, apply_change
 from raftctl.diagnosis.explain.history import KeyChange, history
 from raftctl.diagnosis.explain.moves import is_expiry
 from raftctl.diagnosis.explain.outage import CHECK, SILENT, Outage
+from raftctl.diagnosis.explain.suspensions import with_suspensions
 from raftd.ha.agent.holder import STEADY_S
 from raftd.ha.cluster.connection import NodeConnection
 from raftd.workloads import agents, clocks
@@ -53,6 +54,7 @@ def outages(connection: NodeConnection, unit: str, *, is_elected: bool) -> list[
     events = [each for each in events if each.revision >= complete_from]
     events.sort(key=lambda each: each.revision)
     corrected = runs.corrected(_replay(events), _reported_runs(events))
+    corrected = with_suspensions(corrected, events)
     return [outage for outage in corrected if is_elected or outage.end_ms is not None]
 
 

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from raftctl.diagnosis.contact import Contact
 from raftctl.diagnosis.explain import leaders, moves, outages, records
 from raftctl.diagnosis.explain.failures import failures
-from raftctl.diagnosis.explain.outage import SILENT, Outage
+from raftctl.diagnosis.explain.outage import SILENT, SUSPENDED, Outage
 from raftctl.diagnosis.explain.resets import Reset, resets
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
@@ -27,6 +27,7 @@ _MAX_NEAR = 5
 _RESET = "the watchdog reset the host, because a fenced set had not stopped in time"
 _NO_REASON = "its agent stored no reason in the cluster"
 _WHY_SILENT = "whether {} lost power, crashed, froze or was partitioned, or the other voters failed"
+_WHY_SUSPENDED = "whether {} froze or was partitioned, or the other voters failed"
 _LEFT_OVER = "its previous agent has the lock until its lease expires"
 _UNCLEAR = "no probe had passed, and its agent did not report whether one had failed"
 
@@ -144,6 +145,8 @@ def _diagnose_outage(
     unknown = None
     if outage.code == SILENT:
         unknown = _WHY_SILENT.format(node)
+    elif outage.code == SUSPENDED:
+        unknown = _WHY_SUSPENDED.format(node)
     elif outage.code is None and node not in suspects:
         unknown = f"why it last stopped on {node}: {_NO_REASON}"
     first_ms = max(move.time_ms, outage.start_ms - _NEAR_MS)

@@ -34,7 +34,7 @@ from raftd.api.leases.lease_finder import LeaseFinder
 from raftd.api.leases.renewal import Renewal
 from raftd.api.leases.session_files import SessionFiles
 from raftd.api.leases.sessions import LeaseValidity, ServedSession
-from raftd.errors import Busy, CallFailed, Code, Invalid, LeaseLost, Refused
+from raftd.errors import Busy, CallFailed, Code, Invalid, LeaseLost, NoQuorum, Refused
 from raftd.node.node import Node
 from raftd.node.requests.lease_times import GRACE, LONG_TTL_MS, margin, tick
 from raftd.scheduler.thread_limit import ThreadLimit
@@ -132,6 +132,23 @@ class Leases:
         if session := self._renewer.sessions.get(lease):
             session.grace = GRACE
         return await self._renew(found, caller, deadline, grace=True)
+
+    async def renew_and_catch_up(
+        self, lease: int, *, caller: Caller, timeout: float
+    ) -> LeaseValidity:
+        """Renew a direct lease, and wait until this node has applied every entry that the
+        responding voters had applied. Raises LeaseLost, CallFailed."""
+        deadline = trio.current_time() + timeout
+        found = await self._finder.to_renew(lease, caller, timeout)
+        if found is None:
+            raise LeaseLost(lease, renewer.GONE)
+        if not found.direct:
+            raise Invalid(f"lease {lease} is not direct: pass the lease of a session")
+        held = await self._renew(found, caller, deadline, grace=False)
+        with trio.move_on_at(deadline):
+            await self._node.applier.when_applied(self._node.lag.others_applied)
+            return held
+        raise NoQuorum(f"{self._node.name} has not caught up with the other voters")
 
     async def _renew(
         self, lease: Lease, caller: Caller, deadline: float, *, grace: bool

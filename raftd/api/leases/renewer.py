@@ -21,6 +21,7 @@ from raftd.node.node import Node
 from raftd.node.requests.lease_times import GRACE, tick
 from raftd.state_machine.kv.queries import Lease
 from raftd.wire.client_messages import MAX_KEPT_ALIVE, KeepAliveResponse
+from raftd.workloads.services import SUSPENSION_S
 
 ANSWER_TIMEOUT = 5.0
 """Seconds that the leader or the voters have to respond. A late response is still useful."""
@@ -96,11 +97,12 @@ class SessionRenewer:
                 await self._until_new_leader()
         self._is_running = False
 
-    def _time_left(self) -> float:
-        """Return the seconds until the next direct lease expires, or 0 if none is valid."""
+    def _time_left(self) -> float | None:
+        """Return the seconds until the first deadline of a direct lease, or None if no session can
+        still use a renewal. The result is negative for a holder that is suspended."""
         now = self.boot_clock()
         left = (each.until_ms / 1000 - now for each in self.sessions.values() if each.is_direct)
-        return min((each for each in left if each > 0), default=0)
+        return min((seconds for seconds in left if seconds > -SUSPENSION_S), default=None)
 
     def _due(self, interval: float) -> list[ServedSession]:
         """Return the sessions to renew now. Direct leases that would be due at the next check join

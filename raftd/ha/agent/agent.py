@@ -41,6 +41,7 @@ from raftd.ha.local.stopper import Stopper
 from raftd.ha.local.turns import RELOAD
 from raftd.ha.local.uuids import Uuids
 from raftd.ha.systemd.mounts import mount_point
+from raftd.ha.systemd.unit import ADDRESS
 from raftd.workloads.agents import Report
 from raftd.workloads.fact_codes import AgentFact, Code
 from raftd.workloads.services import FAILED_CHECK
@@ -79,6 +80,7 @@ class Agent:
         """The settings ask for fencing. `tenure.is_fenced` tells whether the fence is armed."""
         self.notifications = Notifications(self.name, settings, host, files)
         self._reporting = Reporting(settings, self.tenure, queue, host, files)
+        self.uptime = self._reporting.uptime
         self.uuids = Uuids(self.runner, host, files)
         self._machine = files.machine_id()
         inspection = self._reporting.inspection
@@ -159,11 +161,11 @@ class Agent:
 
     def saw_up(self, time: float) -> None:
         """Note for the next report that all units were up at `time`."""
-        self._reporting.uptime.saw_up(time, self._active_check)
+        self.uptime.saw_up(time, self._active_check)
 
     def saw_down(self) -> None:
         """Note for the next report that the set is out of service."""
-        self._reporting.uptime.saw_down(self._active_check)
+        self.uptime.saw_down(self._active_check)
 
     def set_eligibility(self, eligibility: Eligibility) -> None:
         self.eligibility = eligibility
@@ -302,7 +304,7 @@ class Agent:
         """Queue the notification of a stop, and advance the notify command unless a stop is due."""
         if not self.tenure.may_be_running:
             self.notifications.add(STOP, self.queue.node)
-        if not self.tenure.must_stop:
+        if self.tenure.is_suspended or not self.tenure.must_stop:
             self.notifications.poll()
 
     def poll_requests(self, place: QueuePlace) -> bool:
@@ -424,6 +426,12 @@ class Agent:
             self._kill()
         self.notify()
         self.tenure.pause()
+
+    def withdraw_addresses(self) -> bool:
+        """Remove a suspended set's addresses, and return whether they are gone. Their processes do
+        the same, but either side may be frozen."""
+        names = [member.name for member in self.runner.members if member.name.startswith(ADDRESS)]
+        return all(map(self.host.withdraw_address, names))
 
     def _kill(self) -> None:
         self._stopper.kill(self.tenure.margins.tick_s / 4)

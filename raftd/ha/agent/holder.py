@@ -17,6 +17,7 @@ from raftd.ha.agent.holder_health import HolderHealth
 from raftd.ha.agent.isolation import CANNOT_WRITE, START_S, Isolation
 from raftd.ha.agent.lock import QueuePlace
 from raftd.ha.agent.states import FAILURES, Event, Interrupt, State
+from raftd.ha.agent.suspension import Suspension
 from raftd.ha.agent.switchover import Switchover
 from raftd.ha.local.crashes import Crashes
 from raftd.ha.local.notifications import START
@@ -44,6 +45,7 @@ class HolderStates:
         self._crashes = Crashes(agent.crash_limit, agent.host)
         self.switchover = Switchover(agent, self._health, self._queue_status)
         self.isolation = Isolation(agent)
+        self._suspension = Suspension(agent)
         self._started_status = ""
         """The status to publish in the queue from STARTING on."""
         self._poll_at = 0.0
@@ -247,9 +249,13 @@ class HolderStates:
 
     def _check_lease(self) -> None:
         """Advance the deadline. Raise Interrupt if the agent must exit, or the lock is lost."""
+        lost = None if self._host.must_exit else self._tenure.renew()
+        # The closed guard would make a start fail, so only a set that has come up can resume.
+        if lost is not None and self._tenure.is_suspended and self._was_up:
+            lost = self._suspension.wait(lost)
         if self._host.must_exit:
             raise Interrupt(Event.TERMINATED, f"stopping {self._name}", AGENT_STOPPED)
-        if (lost := self._tenure.renew()) is not None:
+        if lost is not None:
             # With a reason on record, this host no longer comes first as the last holder.
             reason = "its lock was broken" if lost.was_broken else ""
             message = f"stopping {self._name}: lost the lock: {lost.reason}"

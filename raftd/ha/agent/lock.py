@@ -61,6 +61,10 @@ class QueuePlace(AsyncLock):
         """Count the lease as lost this long before `until`."""
         self._reserve = seconds
 
+    def abandon(self, reason: str) -> None:
+        """Count the lease as lost from now on, even if it is renewed again."""
+        self._mark_lost(reason)
+
     def inherit(self, token: int) -> None:
         """Assume that the lock still has this token, until the node reports another place."""
         self._token = token

@@ -111,6 +111,14 @@ class Queue:
         renewal = self._do(calls.keep_alive(place.lease, grace=True))
         place.extend_deadline(renewal.until)
 
+    def confirm_locks(
+        self, place: QueuePlace, other_locks: Sequence[str], timeout_s: float
+    ) -> float:
+        """Return a new deadline if the lease still has all locks of the set. Raises LeaseLost."""
+        call = lease_calls.confirm_locks(place.lease, [self.unit, *other_locks], place.token)
+        request = self._pool.do(call, timeout_s, self._meanwhile)
+        return self._run("ConfirmLocks", request, needs_quorum=True)
+
     def candidates(self, unit: str | None = None, *, stale: bool = True) -> list[Candidate]:
         """Return the holder of a unit's lock, followed by the hosts that wait for it."""
         unit = unit or self.unit

@@ -133,7 +133,7 @@ class Reporting:
             report = self._with_check(report, check)
             if check.failure:
                 self.uptime.saw_down(check)
-        if place.lease != self._published_lease or report != self._published:
+        if place.lease != self._published_lease or report != self._published or self.uptime.gaps:
             self._write(report, place.lease)
 
     def _write(self, report: Report, lease: int) -> None:

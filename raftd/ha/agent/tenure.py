@@ -6,7 +6,8 @@ watchdog daemon also knows `until`, and lets the host be reset unless `stopped` 
 
 tenure_states.py has the states and their transitions. This module performs the IO for them.
 The set gets SIGTERM `margins.term_s` before `until`, and SIGKILL `margins.kill_s` before it. A hold
-is the record of maintenance mode, which suspends the deadline.
+is the record of maintenance mode, in which no deadline applies. A set of addresses is suspended at
+its deadline instead of being stopped: see suspension.py.
 """
 
 from __future__ import annotations
@@ -96,11 +97,32 @@ class Tenure:
     def is_fenced(self) -> bool:
         return self.position.enforcer is Enforcer.WATCHDOG
 
+    @property
+    def is_suspended(self) -> bool:
+        return self.position.run is Run.SUSPENDED
+
+    @property
+    def _outlasts_deadline(self) -> bool:
+        """Whether the session is kept beyond the deadline, because the set can resume."""
+        check = self._settings.check
+        if not self.margins.stops_immediately or (check is not None and check.exclusive):
+            return False
+        if self.place is None or not self.place.is_direct:
+            return False
+        return self.is_suspended or allows(self.position, TenureEvent.SUSPENDED)
+
     def _apply(self, change: TenureEvent) -> None:
         """Move to the next position, and remove the fence's file if fencing ends."""
         old = self.position
         was_fenced = self.is_fenced
         self.position = after(old, change)
+        if (
+            self.place is not None
+            and old.run is Run.SUSPENDED
+            and self.position.run is Run.FORBIDDEN
+        ):
+            self.place.abandon(self._lapse)  # A later renewal must not restore the addresses.
+        self._update_reserve()
         if self.position.run is not Run.FORBIDDEN:
             self.is_stopping = False
         elif change is TenureEvent.FORBIDDEN:
@@ -118,8 +140,12 @@ class Tenure:
         lease, but must begin to stop earlier."""
         self.wanted = self._settings.margins_for(units)
         self.margins = self.margins._replace(only_addresses=self.wanted.only_addresses)
+        self._update_reserve()
+
+    def _update_reserve(self) -> None:
+        """Tell the session how long before its deadline it counts as lost."""
         if self.place is not None:
-            self.place.set_reserve(self.margins.term_s)
+            self.place.set_reserve(-math.inf if self._outlasts_deadline else self.margins.term_s)
 
     def join(self, state: str) -> QueuePlace:
         """Get a place in the queue, unless there is one. Raises CallFailed."""
@@ -157,7 +183,8 @@ class Tenure:
         self._apply(TenureEvent.JOINED)
 
     def renew(self) -> Loss | None:
-        """Advance the deadline. Return a Loss if the lease is lost, or soon will be."""
+        """Advance the deadline. Return a Loss if the lease is lost, or soon will be. If the set
+        `is_suspended` afterwards, the loss is not final yet."""
         self._retry_removal()
         if self.place is None:
             return None
@@ -165,6 +192,8 @@ class Tenure:
             until = self.place.confirm()
             if not self.has_lock and self.place.wait_for_lock(0):
                 self._apply(TenureEvent.GRANTED)
+            else:
+                self._suspend_if_due()
         except LeaseLost as lost:
             # The lease expired or was revoked before the deadline of its last renewal.
             has_ended_early = self.place.until <= self._host.now() < self.until
@@ -173,11 +202,36 @@ class Tenure:
                 self.mark_unconfirmed()
             return Loss(lost.reason, was_broken)
         self._publish(until)
-        return None
+        return Loss(self._lapse, was_broken=False) if self.is_suspended else None
+
+    @property
+    def _lapse(self) -> str:
+        return f"raftd could not keep it alive for {self.margins.ttl_s - self.margins.term_s:.3g} s"
+
+    def _suspend_if_due(self) -> None:
+        """Suspend a set of addresses whose deadline has passed. Call this after reading a renewal
+        and before publishing it, because this process may have been frozen until now."""
+        if self.must_stop and self._outlasts_deadline and not self.is_suspended:
+            self.until = min(self.until, self._host.now())  # The address processes follow this.
+            self._apply(TenureEvent.SUSPENDED)
+            self._save()
+
+    @property
+    def is_renewed(self) -> bool:
+        """Whether the session has a deadline that the set could use, even if it is suspended."""
+        return self.place is not None and self._has_time(self.place.until)
+
+    def resume(self, until: float) -> None:
+        """End a suspension. The node must have confirmed all locks of the set until `until`."""
+        assert self.place is not None
+        self.place.extend_deadline(until)
+        self.until = until
+        self._apply(TenureEvent.RESUMED)
+        self._save()
 
     def _publish(self, until: float) -> None:
         """Adopt and save a new deadline, if this host has the lock and the set may be running."""
-        if self.has_lock and self.may_be_running:
+        if self.has_lock and self.may_be_running and not self.is_suspended:
             self.until = until
             self._apply(TenureEvent.RENEWED)
             if self._lease_to_save != self._saved:
@@ -189,7 +243,9 @@ class Tenure:
         self.feed()
         if self.place is not None:
             with suppress(LeaseLost):
-                self._publish(self.place.confirm())
+                until = self.place.confirm()
+                self._suspend_if_due()
+                self._publish(until)
         return min(STEP_S, self.margins.tick_s / 2)
 
     def prepare_successor(self) -> bool:
@@ -330,6 +386,8 @@ class Tenure:
         if lease != self.hold:
             self.hold = lease
             self._apply(TenureEvent.HOLD_BEGUN if lease else TenureEvent.HOLD_ENDED)
+            if lease and self.is_suspended:  # The hold's own lease keeps the locks.
+                self._apply(TenureEvent.PERMITTED)
             self._save()
             self._files.mark_held(is_held=bool(lease))
 

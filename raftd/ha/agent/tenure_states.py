@@ -36,6 +36,9 @@ class Run(Enum):
     """The start guard is open."""
     UNCONFIRMED = auto()
     """The guard is still open, but the lock is in doubt. Only a renewal prevents a stop."""
+    SUSPENDED = auto()
+    """The deadline of a set of addresses has passed. The guard is closed and the addresses are
+    withdrawn, but their units keep running. A renewal is not enough to leave this state."""
     FORBIDDEN = auto()
     """The guard is closed, but the set can still have processes."""
 
@@ -61,6 +64,9 @@ class TenureEvent(Enum):
     PERMITTED = auto()
     UNCONFIRMED = auto()
     """The set may be running without the lock."""
+    SUSPENDED = auto()
+    RESUMED = auto()
+    """The node has confirmed that a suspended lease still has all its locks."""
     FORBIDDEN = auto()
     STOPPED = auto()
     ARMED = auto()
@@ -77,6 +83,7 @@ _OPEN = {
     TenureEvent.UNCONFIRMED: Run.UNCONFIRMED,
     TenureEvent.FORBIDDEN: Run.FORBIDDEN,
 }
+_NEED_LOCK = {TenureEvent.RENEWED, TenureEvent.ARMED, TenureEvent.SUSPENDED, TenureEvent.RESUMED}
 
 TRANSITIONS: dict[State, dict[TenureEvent, State]] = {
     Claim.NO_LEASE: {TenureEvent.JOINED: Claim.QUEUED, TenureEvent.RELEASED: Claim.NO_LEASE},
@@ -89,8 +96,14 @@ TRANSITIONS: dict[State, dict[TenureEvent, State]] = {
         TenureEvent.UNCONFIRMED: Run.FORBIDDEN,
         TenureEvent.FORBIDDEN: Run.STOPPED,
     },
-    Run.PERMITTED: {**_OPEN},
+    Run.PERMITTED: {**_OPEN, TenureEvent.SUSPENDED: Run.SUSPENDED},
     Run.UNCONFIRMED: {**_OPEN},
+    Run.SUSPENDED: {
+        **_ALWAYS,
+        TenureEvent.RESUMED: Run.PERMITTED,
+        TenureEvent.UNCONFIRMED: Run.FORBIDDEN,
+        TenureEvent.FORBIDDEN: Run.FORBIDDEN,
+    },
     Run.FORBIDDEN: {
         **_ALWAYS,
         TenureEvent.RENEWED: Run.FORBIDDEN,
@@ -129,7 +142,9 @@ class Position(NamedTuple):
 def allows(position: Position, change: TenureEvent) -> bool:
     """Return whether the change is possible. This has the rules that span several machines."""
     has_lock = position.claim is Claim.LOCKED
-    if change in {TenureEvent.RENEWED, TenureEvent.ARMED} and not has_lock:
+    if change in _NEED_LOCK and not has_lock:
+        return False
+    if change is TenureEvent.SUSPENDED and position.enforcer is not Enforcer.AGENT:
         return False
     if change is TenureEvent.PERMITTED and not (has_lock or position.enforcer is Enforcer.NOBODY):
         return False

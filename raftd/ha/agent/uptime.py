@@ -10,7 +10,10 @@ from __future__ import annotations
 from raftd.ha.agent.tenure import Tenure
 from raftd.ha.local.check import Check
 from raftd.ha.local.host import Host
-from raftd.workloads.agents import Report
+from raftd.workloads.agents import Gap, Report
+
+MAX_GAPS = 10
+"""The most suspensions in one report. Earlier ones are dropped if no write has succeeded."""
 
 
 class Uptime:
@@ -33,6 +36,10 @@ class Uptime:
         self._deadline = 0.0
         self._renewed_at = 0.0
         """The last time at which the set was up before the lease got `_deadline`."""
+        self._suspended_at = 0.0
+        """When the addresses were withdrawn, if the set is suspended."""
+        self.gaps: list[Gap] = []
+        """The suspensions that have ended, and have not been reported."""
 
     def saw_up(self, time: float, check: Check | None) -> None:
         """Record that all units were up at `time`. `check` is the health check, if it runs."""
@@ -55,6 +62,8 @@ class Uptime:
 
     def saw_down(self, check: Check | None) -> None:
         """Record that the set is stopping, has stopped, or fails its health check."""
+        suspended_at = self._suspended_at
+        self._suspended_at = 0.0
         if not self._is_up:
             return
         self._is_up = False
@@ -64,7 +73,21 @@ class Uptime:
             # A host that has lost contact with the cluster may have lost its clients as well.
             self._last_up_at = min(self._last_up_at, self._renewed_at)
         self._up_before_stop_at = self._last_up_at
-        self._stopped_at = self._failed_at or self._host.now()
+        self._stopped_at = self._failed_at or suspended_at or self._host.now()
+
+    def saw_suspension(self) -> None:
+        """Record that the addresses were withdrawn. `saw_down` or `saw_resumption` must follow."""
+        self._suspended_at = self._tenure.until
+
+    def saw_resumption(self) -> None:
+        now = self._host.now()
+        if self._is_up:
+            # The host may have lost its clients when it lost contact with the cluster.
+            last_up_at = min(self._last_up_at, self._renewed_at)
+            times_ms = (round(time * 1000) for time in (last_up_at, self._suspended_at, now))
+            self.gaps = [*self.gaps, Gap(*times_ms)][-MAX_GAPS:]
+            self._last_up_at = now
+        self._suspended_at = 0.0
 
     def _note_failed_probe(self, check: Check) -> None:
         self._last_up_at = min(self._last_up_at, check.state.passed_at)
@@ -76,11 +99,14 @@ class Uptime:
             start_age_ms=self._age_ms(self._started_at),
             last_up_age_ms=self._age_ms(self._up_before_stop_at) if self._stopped_at else 0,
             stop_age_ms=self._age_ms(self._stopped_at),
+            gaps=tuple(self.gaps),
+            clock_ms=round(self._host.now() * 1000) if self.gaps else 0,
         )
 
     def mark_reported(self) -> None:
         self._started_at = 0.0
         self._stopped_at = 0.0
+        self.gaps = []
 
     def _age_ms(self, time: float) -> int:
         if not time:

@@ -5,6 +5,8 @@ raftd/varlink/interfaces/io.raftd.Leases.varlink describes the methods and the f
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import msgspec
 
 from raftd.client.calls import Call, Parameters, wire
@@ -52,6 +54,13 @@ def close(lease: int, reason: str) -> Call[bool]:
     """Build the call that rejects all further renewals. Its result is whether the lease existed."""
     parameters = {"lease": lease, "reason": reason}
     return Call(f"{LEASES}.Close", parameters, lambda reply: reply["existed"] is True, changes=True)
+
+
+def confirm_locks(lease: int, units: Sequence[str], token: int) -> Call[float]:
+    """Build the call that proves that a lease still has the locks of these units after an outage.
+    `token` is that of the first lock. The result is the lease's new deadline."""
+    parameters = {"lease": lease, "units": list(units), "token": token}
+    return Call(f"{LEASES}.ConfirmLocks", parameters, lambda reply: reply["until_ms"] / 1000)
 
 
 def claims(lock: Text | None = None, *, stale: bool = False) -> Call[list[Claim]]:

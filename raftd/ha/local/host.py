@@ -297,6 +297,11 @@ class Host:
         be enough, because the address would outlive the process that maintains it."""
         # The signal comes first, because a process that keeps running would add the address again.
         _signal(self.processes(group), signal.SIGTERM)
+        return self.withdraw_address(unit)
+
+    def withdraw_address(self, unit: str) -> bool:
+        """Remove an address from its interface, and return whether it is gone. Its process keeps
+        running, and adds the address again unless its deadline has passed."""
         try:
             withdraw(unescaped(unit.removeprefix(ADDRESS)))
         except OSError as error:

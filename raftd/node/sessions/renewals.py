@@ -113,19 +113,19 @@ class Renewals:
     def _is_overdue(self) -> bool:
         return trio.current_time() - self._unanswered_since > UNANSWERED_LIMIT
 
-    def reconnect_if_overdue(self, time_left: Callable[[], float], renew: Call) -> None:
+    def reconnect_if_overdue(self, time_left: Callable[[], float | None], renew: Call) -> None:
         """Try to open spare connections until a majority responds, and call `renew` for each one.
-        `time_left` returns the seconds until the next lease expires, or 0 if all have expired."""
+        `time_left` returns the seconds until the most urgent deadline, or None to give up."""
         if self._is_overdue and not self._is_reconnecting:
             self._is_reconnecting = True
             self._core.scheduler.in_task(self._reconnect, time_left, renew)
 
-    async def _reconnect(self, time_left: Callable[[], float], renew: Call) -> None:
+    async def _reconnect(self, time_left: Callable[[], float | None], renew: Call) -> None:
         async def try_voter(name: str, max_age: float) -> None:
             if await self._peers.open_spare(name, max_age):
                 renew()
 
-        while self._is_overdue and (left := time_left()) > 0:
+        while self._is_overdue and (left := time_left()) is not None:
             max_age = min(max(left, SPARE_AGES[0]), SPARE_AGES[1])
             for name in filter(self._state.configuration.is_voter, self._state.peers):
                 self._core.scheduler.in_task(try_voter, name, max_age)

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext
 
 import msgspec
 
 from raftd.api.base.limits import DEFAULT_TIMEOUT_MS, timeout_seconds, within
 from raftd.api.leases import leases as api
+from raftd.api.leases.confirmation import confirm_locks
 from raftd.api.leases.locks import Locks
 from raftd.api.leases.sessions import LeaseValidity, ServedSession
 from raftd.errors import NODE_REPLACED, LeaseLost
 from raftd.state_machine.kv.queries import Claim, Lease
 from raftd.varlink.handlers.call import Call, Reply
 from raftd.varlink.protocol import EXPECTED_MORE, CallError
+from raftd.workloads.keys import UNITS
 
 
 class Leases:
@@ -77,6 +80,16 @@ class Leases:
             unit, lease, reason, caller=call.caller, timeout=timeout
         )
         return {"result": result}
+
+    async def confirm_locks(
+        self, call: Call, lease: int, units: Sequence[str], token: int, timeout_ms: int | None
+    ) -> Reply:
+        timeout = timeout_seconds(timeout_ms, DEFAULT_TIMEOUT_MS)
+        names = [f"{UNITS}{unit}".encode() for unit in units]
+        held = await confirm_locks(
+            self._leases, self._locks, lease, names, token, caller=call.caller, timeout=timeout
+        )
+        return _held(held)
 
     async def session(
         self,

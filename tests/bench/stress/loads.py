@@ -125,6 +125,7 @@ LOADS = {
         Socket("Leases.Grant", given(ttl_ms=7000), 200, 1024),
         Socket("Leases.Revoke", given(lease=1), 50),
         Socket("Leases.Close", given(lease=1, reason="stress"), 50),
+        Socket("Leases.ConfirmLocks", given(lease=1, units=["app.service"], token=1), 10),
         Socket("Leases.FindStandby", given(unit="app.service", lease=1), 10),
         Socket("Leases.HandOver", given(unit="app.service", lease=1, reason="stress"), 10),
         *each_of(Socket, "Leases.List", 100),

@@ -17,6 +17,7 @@ from raftd.ha.agent.holder import STEADY_S
 from raftd.ha.base.margins import Margins
 from tests.raftctl.monitoring.unit_history import FIRST, LOCK, serve
 from tests.raftd.ha.agent.elections import UNIT, make_world
+from tests.raftd.ha.agent.elections_host import TARGET
 from tests.raftd.ha.agent.elections_nodes import ADMIN
 from tests.raftd.ha.agent.steps import CHECK, hold, move_request, resume, seeds, three
 
@@ -64,7 +65,7 @@ def shown(world, monkeypatch):
 
     for module in (failures, moves, outages):
         monkeypatch.setattr(module, "history", history)
-    return outages.outages(None, UNIT, is_elected=True)
+    return outages.outages(None, world.unit, is_elected=True)
 
 
 def faults(world, chance):
@@ -130,6 +131,38 @@ def test_the_outages_are_those_that_happened(three, monkeypatch, seed):
         assert (outage.earliest_ms or 0) / 1000 - SLACK_S <= start
         assert start <= outage.start_ms / 1000 + SLACK_S
         assert (end and pytest.approx(end, abs=SLACK_S)) == (outage.end_ms and outage.end_ms / 1000)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("report", ["written", "delayed", "repeated"])
+def test_each_suspension_of_an_address_is_one_outage(three, monkeypatch, report):
+    world = three(unit=TARGET)
+    holder, gaps = world["node1"], []
+    world.can_write = report != "delayed"
+    if report == "repeated":
+        monkeypatch.setattr(holder.agent.uptime, "mark_reported", lambda: None)
+
+    async def clock():
+        return world.nodes.cluster["node3"].node.core.wall_clock()
+
+    for seconds in (4, 9):
+        world.run(6)
+        began = world.do(clock)
+        for machine in world.machines.values():
+            machine.cut()
+        world.run(seconds)
+        for machine in world.machines.values():
+            machine.heal()
+        gaps.append((began, began + seconds))
+    world.can_write = True
+    world.run(8)
+    found = shown(world, monkeypatch)
+    assert [(outage.code, outage.node) for outage in found] == [("suspended", "node1")] * 2
+    for outage, (began, ended) in zip(found, gaps, strict=True):
+        assert outage.earliest_ms / 1000 - SLACK_S <= began < outage.latest_ms / 1000
+        assert outage.end_ms / 1000 == pytest.approx(ended, abs=SLACK_S)
+        assert (outage.end_ms - outage.earliest_ms) / 1000 >= ended - began
+        assert "could not renew its lease in time, but kept the lock" in outage.in_words(None)
 
 
 @pytest.mark.parametrize("seed", seeds(4))

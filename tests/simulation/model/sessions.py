@@ -1,4 +1,4 @@
-"""The cases for the two models of direct sessions: renewals.pml and revocations.pml."""
+"""The cases for the models of direct sessions: renewals, revocations and resumptions."""
 
 import re
 
@@ -23,6 +23,7 @@ SAFE_RENEWALS = {
     "a name is reused, any restarts": f"{REUSED_NAME} {ANY_RESTARTS}",
 }
 SAFE_REVOCATIONS = {"any restarts": ANY_RESTARTS}
+SAFE_RESUMPTIONS = {"a deletion, a revocation or a close": ""}
 
 BOUNDS = {
     "CHANGE_UNAPPLIED": REPLACED,
@@ -49,6 +50,7 @@ def cases():
     for model, safe, expected in (
         ("renewals", SAFE_RENEWALS, "left>0"),
         ("revocations", SAFE_REVOCATIONS, "calls"),
+        ("resumptions", SAFE_RESUMPTIONS, "is_taken"),
     ):
         for name, bounds in safe.items():
             yield Case(model, name, environment=f"{DEFAULTS} {bounds}")

@@ -255,6 +255,10 @@ class FakeHost(Host):
     def save_spared(self, name, spared):
         self._machine.files.spared = spared
 
+    def withdraw_address(self, unit):
+        """`Machine.shows_address` follows the deadline, which has passed."""
+        return not self._machine.keeps_address
+
     def remove_address(self, unit, group):
         self._machine.has_address = False
         return not self._machine.keeps_address

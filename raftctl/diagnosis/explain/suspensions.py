@@ -1,0 +1,52 @@
+"""Finds the outages after which a set of addresses has resumed on the same lease.
+
+Such a suspension changes no key while it lasts. Only the holder's next report shows it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from operator import attrgetter
+
+from raftctl.diagnosis.explain.history import KeyChange
+from raftctl.diagnosis.explain.outage import SUSPENDED, Outage
+from raftd.workloads import agents
+from raftd.workloads.keys import AGENTS
+
+
+def with_suspensions(outages: Sequence[Outage], events: Iterable[KeyChange]) -> list[Outage]:
+    """Add the reported suspensions to the outages. Both arguments and the result are oldest first.
+    A suspension that overlaps a recorded outage is omitted, so that no time counts twice."""
+    suspensions: dict[tuple[str, agents.Gap], Outage] = {}
+    for event in events:
+        if not event.key.startswith(AGENTS):
+            continue
+        report = agents.decode(event.text)
+        offset_ms = event.time_ms - report.clock_ms
+        for gap in report.gaps:
+            # A write that has timed out may have taken effect, and is repeated nevertheless.
+            suspensions.setdefault((event.key, gap), _outage(gap, event.node, offset_ms))
+    separate = [
+        suspension
+        for suspension in suspensions.values()
+        if not any(_overlap(outage, suspension) for outage in outages)
+    ]
+    return sorted([*outages, *separate], key=attrgetter("latest_ms"))
+
+
+def _outage(gap: agents.Gap, node: str, offset_ms: int) -> Outage:
+    return Outage(
+        previous=node,
+        start_ms=gap.withdrawn_ms + offset_ms,
+        latest_ms=gap.withdrawn_ms + offset_ms,
+        earliest_ms=gap.last_up_ms + offset_ms,
+        end_ms=gap.restored_ms + offset_ms,
+        node=node,
+        code=SUSPENDED,
+    )
+
+
+def _overlap(outage: Outage, suspension: Outage) -> bool:
+    assert suspension.end_ms is not None
+    has_ended_before = outage.end_ms is not None and outage.end_ms <= suspension.start_ms
+    return outage.latest_ms < suspension.end_ms and not has_ended_before
