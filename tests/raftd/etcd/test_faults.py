@@ -53,6 +53,21 @@ async def test_an_election_fails_nothing(autojump_clock, port):
     assert watch.responses[1].header.revision == put.responses[0].header.revision
 
 
+async def test_calls_that_need_a_leader_wait_for_the_successor_of_one_that_exited(
+    autojump_clock, port
+):
+    await port.call("LeaseGrant", ID=7, TTL=30)
+    leader = await port.cluster.leader()
+    followers = await port.cluster.followers()
+    await port.cluster.crash(leader.name)
+    for follower in followers:
+        follower.node.core.raft.peer_exited(leader.name)
+    put = await port.begin("Put", {"key": b"a"}, headers=HAS_LEADER)
+    age = await port.begin("LeaseTimeToLive", {"ID": 7})
+    await port.wait(0.9)
+    assert (put.status[0], age.status[0]) == (0, 0)
+
+
 @pytest.mark.parametrize("has_leader", [True, False])
 async def test_a_restarted_node_waits_for_its_first_leader(autojump_clock, tmp_path, has_leader):
     async with running(tmp_path, raft=CALM) as cluster:

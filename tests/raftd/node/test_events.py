@@ -15,6 +15,7 @@ from raftd.node.events.recorder import MAX_REPEATS
 from raftd.raft.messages import AppendEntriesRequest
 from raftd.reports import RecordedEvent
 from tests.raftd.node.cluster import running
+from tests.raftd.node.membership import add
 
 
 async def last_change(host):
@@ -36,6 +37,19 @@ async def test_partition_is_named_only_with_the_records_of_both_sides(tmp_path, 
         assert 1000 <= change.no_writes_ms < 5000
         assert one.node.recorder.unplanned_elections(60) == 1
         assert one.node.recorder.unplanned_elections(1) == 0
+
+
+async def test_an_early_election_is_unplanned_for_voters_and_learners(tmp_path, autojump_clock):
+    async with running(tmp_path) as cluster:
+        await add(cluster, "n4", voter=False)
+        old, others = await cluster.leader(), await cluster.followers()
+        await cluster.crash(old.name)
+        for host in others:
+            host.node.core.raft.peer_exited(old.name)
+        change = await last_change(others[0])
+        assert (change.previous, change.cause.code) == (old.name, "silent")
+        assert change.no_writes_ms < 1000
+        assert [host.node.recorder.unplanned_elections(60) for host in others] == [1, 1, 1]
 
 
 async def test_crashed_followers_are_not_reported_as_a_partition(tmp_path, autojump_clock):
