@@ -26,7 +26,7 @@ GRACE_S = 10
 
 @pytest.fixture
 def world(three):
-    return three(unit=TARGET)
+    return three(unit=TARGET, election_s=1)  # A node needs a few heartbeats to catch up.
 
 
 def until_withdrawn(world, *machines):
@@ -105,10 +105,11 @@ def test_an_address_stays_withdrawn_if_its_lock_was_taken_during_the_outage(worl
             world.lease("close", lease, "an administrator has closed it")
     holder.heal()
     holder.block_calls()
-    world.run(0.5)
+    world.run(0.2)
     holder.heal()
-    world.run(8)
-    assert (world.running(), said(holder, "resumed")) == (["node1"], 0)
+    world.run(4)
+    assert (said(holder, "lost the lock"), said(holder, "cannot confirm")) == (1, 0)
+    assert world.running() == ["node1"]  # with a new lease
 
 
 def test_a_key_that_was_created_again_does_not_confirm_the_lock(world, monkeypatch):
@@ -145,18 +146,16 @@ def test_an_abandoned_lease_does_not_restore_the_address_while_systemd_hangs(wor
     """The address process restores its address whenever the published deadline advances."""
     holder = world["node1"]
     until_withdrawn(world)
+    world.put("app/key", "the holder's node lacks this entry")
     holder.systemd_hangs = True
-    holder.stop_elect()
-    world.run(0.001)
     holder.heal()
-    until = holder.until
-    world.run(1)
-    assert holder.until <= until
+    holder.block_calls()
+    world.run(2)
+    assert said(holder, "lost the lock") == 1
+    assert holder.until < world.now
 
 
-def test_the_third_suspension_within_twenty_seconds_ends_the_lease(three):
-    world = three(unit=TARGET, election_s=1)  # Catching up takes a few heartbeats.
-    world.run(GRACE_S)
+def test_the_third_suspension_within_twenty_seconds_ends_the_lease(world):
     holder = world["node1"]
     for _ in range(2):
         until_withdrawn(world)
