@@ -209,13 +209,17 @@ class Peer:
             slot.close()
 
     def timed_out(self, slot: CallSlot) -> None:
-        since = self._unanswered_since
-        dead_timeout = DEAD_TIMEOUT + self.in_flight / self._rate
+        self.reconnect_if_dead()
         if slot.bulk:
             self._rate = max(self._rate // 2, MIN_RATE)
+        self.lost(slot)
+
+    def reconnect_if_dead(self) -> None:
+        """Replace the connection if its calls have had no response for too long."""
+        since = self._unanswered_since
+        dead_timeout = DEAD_TIMEOUT + self.in_flight / self._rate
         if since is not None and trio.current_time() - since >= dead_timeout:
             self._dial()
-        self.lost(slot)
 
     def lost(self, slot: CallSlot) -> None:
         """End a call without a response. Its context might still receive one, so it is closed."""

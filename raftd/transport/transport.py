@@ -294,6 +294,12 @@ class Transport:
     def has_spare(self, name: str) -> bool:
         return name in self._spares.peers
 
+    def reconnect_if_dead(self, name: str) -> None:
+        """Replace a silent connection without waiting for a call to time out. Use this only if the
+        peer should respond promptly, because the calls in progress fail."""
+        if name in self._peers:
+            self._peers[name].reconnect_if_dead()
+
     def _dialer(self, name: str) -> Dialer | None:
         return self._peers[name].dialer if name in self._peers else None
 

@@ -34,7 +34,7 @@ from raftd.node.peers.clones import Clones
 from raftd.node.peers.network import Network
 from raftd.node.peers.routes import Routes
 from raftd.node.peers.tracing import trace
-from raftd.raft.messages import Message
+from raftd.raft.messages import AppendEntriesRequest, Message
 from raftd.scheduler.future import Future
 from raftd.storage.disk import DiskFull, PeerIdentity
 from raftd.transport.transport import Unreachable
@@ -210,6 +210,10 @@ class Peers:
                     failures = Unreachable, PeerRefused
                     self._scheduler.in_task(check, failures=failures).when_done(answer.follow)
 
+        if isinstance(message, AppendEntriesRequest):
+            # A new leader's connection may have been silent since before the election, and a
+            # suspended holder has only a second to receive the entries that it has missed.
+            self._network.reconnect_if_dead(peer)
         request = codec.encode(self._envelope(peer, message))
         self._network.call(peer, request, timeout, bulk=bulk, spare=spare).when_done(arrived)
         return answer

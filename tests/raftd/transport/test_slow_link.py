@@ -143,3 +143,21 @@ async def test_a_dead_connection_is_replaced_regardless_of_the_bytes_in_flight(
         assert await eventually(lambda: client.call("a", b"y", 5, bulk=True)) == b"y"
         connections = between.accepted - probes_per_reconnection()
         assert connections == 3, "the second is the one for what does not wait"
+
+
+async def test_a_dead_connection_can_be_replaced_before_its_call_times_out(monkeypatch):
+    async with transport(brief) as server, proxy(port_of(server)) as between, caller() as client:
+        client.set_peer("a", between.address)
+        await eventually(lambda: client.call("a", b"x", 5))
+        accepted = between.accepted
+        between.frozen = lambda number: number <= accepted
+        waiting = client.call("a", b"x", 600)
+        client.reconnect_if_dead("a")
+        await trio.sleep(0.1)
+        assert not waiting.is_done
+
+        monkeypatch.setattr(peer, "DEAD_TIMEOUT", 0.03)
+        client.reconnect_if_dead("a")
+        with pytest.raises(Unreachable, match="was lost"):
+            await waiting
+        assert await eventually(lambda: client.call("a", b"x", 5)) == b"x"

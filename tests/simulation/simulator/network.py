@@ -102,6 +102,9 @@ class Port:
     def _spare_age(self, name):
         return trio.current_time() - self._spares.get(name, -math.inf)
 
+    def reconnect_if_dead(self, name):
+        pass
+
     def has_spare(self, name):
         return self._spare_age(name) < spares.LIFETIME
 
