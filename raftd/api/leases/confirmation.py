@@ -44,9 +44,9 @@ async def confirm_locks(
     one of them, and another CallFailed if that is unknown."""
     check(caller, Action.ADMINISTER)
     within("lease", lease)
-    within("locks", len(names), 1, MAX_LOCKS)
+    within("units", len(names), 1, MAX_LOCKS)
     for name in names:
-        within("lock", len(name), 1, MAX_NAME_BYTES)
+        within("units", len(name), 1, MAX_NAME_BYTES)
     deadline = trio.current_time() + timeout
     held = await leases.renew_and_catch_up(lease, caller=caller, timeout=timeout)
     for name in names:

@@ -1,4 +1,4 @@
-"""Routine work on all hosts interrupts none of ten addresses with the short default TTL."""
+"""Addresses with the short default TTL stay on their host during routine work and short outages."""
 
 from __future__ import annotations
 
@@ -7,11 +7,29 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.hosts.package.faults import blackout
+
 ADDRESSES = [f"raftd-address@192.0.2.{each}-24" for each in range(100, 110)]
 AGENTS = " ".join(f"raftd-elect@{each}" for each in ADDRESSES)
 AFTER_UPDATE = f"""
 for agent in {AGENTS}; do /usr/lib/raftd/after-update $agent.service; done
 /usr/lib/raftd/after-update raftd@{{node}}.service
+"""
+ECHO = """
+import socket
+server = socket.create_server(("", 7777))
+open("/run/listening", "w")
+connection, _ = server.accept()
+open("/run/connected", "w")
+connection.sendall(connection.recv(4))
+"""
+CALL = """
+import os, socket, time
+connection = socket.create_connection(("192.0.2.100", 7777))
+while not os.path.exists("/run/send"):
+    time.sleep(0.1)
+connection.sendall(b"ping")
+open("/run/response", "wb").write(connection.recv(4))
 """
 
 
@@ -55,3 +73,24 @@ def test_restarts_reloads_and_upgrades_interrupt_no_address(three_hosts):
     wait_for_agents(30)
     assert runs() == before
     assert "did not confirm the lock" not in first.journal("-t", "raftd-address")
+
+
+@pytest.mark.long
+def test_an_address_and_its_connections_survive_an_outage_of_the_whole_network(three_hosts):
+    holder, client, _ = three_hosts.values()
+    for host in three_hosts.values():
+        host.sh("raftctl units add 192.0.2.100/24")
+        host.until(f"raftctl units show 192.0.2.100 | grep -E '{host.name}: (runs|waits)'")
+    holder.write("/opt/echo.py", ECHO)
+    holder.sh("systemd-run python3 /opt/echo.py")
+    holder.until("test -e /run/listening")
+    client.write("/opt/call.py", CALL)
+    client.sh("systemd-run python3 /opt/call.py")
+    holder.until("test -e /run/connected")
+
+    blackout(three_hosts, list(three_hosts), 5)
+    holder.until("journalctl -t raftd-elect | grep 'resumed raftd-address'")
+    client.sh("touch /run/send")
+    client.until("grep -x ping /run/response")
+    holder.until("raftctl events | grep 'node1 could not renew its lease in time, but kept'")
+    assert "stopping" not in holder.journal("-t", "raftd-elect")

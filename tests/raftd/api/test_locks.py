@@ -18,6 +18,7 @@ from raftd import errors
 from raftd.api.base.access import Caller
 from raftd.api.kv.store import Store
 from raftd.api.kv.watches import Watches
+from raftd.api.leases.confirmation import confirm_locks
 from raftd.api.leases.leases import FILE_INTERVAL, SESSION_TTL_MS, Leases
 from raftd.api.leases.locks import Locks
 from raftd.api.leases.session_files import SessionFiles
@@ -341,3 +342,26 @@ async def test_a_lock_can_allow_several_holders(autojump_clock: MockClock, tmp_p
                     while True:
                         await other.next()
                 assert other.place is None
+
+
+async def test_a_lock_is_confirmed_only_for_its_holder_and_only_to_administrators(
+    autojump_clock, tmp_path
+):
+    async with running(tmp_path, raft=CALM) as cluster:
+        host = await cluster.leader()
+        leases = leases_of(host)
+        confirm = partial(confirm_locks, leases, locks_of(host), caller=Caller(0), timeout=5)
+        ordinary = await leases.grant(15_000, caller=Caller(USER), timeout=5)
+        async with queueing(host) as holder, queueing(host) as waiter:
+            assert (await place(holder), await place(waiter)) == (0, 1)
+            token, until_ms = holder.place.token, holder.until_ms
+            await trio.sleep(0.5)
+            assert (await confirm(holder.id, [LOCK], token)).until_ms > until_ms
+            with pytest.raises(errors.LeaseLost):
+                await confirm(waiter.id, [LOCK], waiter.place.token)
+            with pytest.raises(errors.NotPermitted):
+                await confirm(holder.id, [LOCK], token, caller=Caller(USER))
+            with pytest.raises(errors.Invalid, match="not direct"):
+                await confirm(ordinary.id, [LOCK], token)
+            with pytest.raises(errors.Invalid, match="units"):
+                await confirm(holder.id, [], token)

@@ -60,7 +60,7 @@ def test_an_isolated_holder_keeps_its_address_until_one_tick_before_the_deadline
     world.run(holder.until - ADDRESS_TTL_S / 15 - world.now - 0.01)
     world.least = 0
     world.run(0.02)
-    assert not holder.has_address
+    assert not holder.shows_address
 
 
 @pytest.mark.parametrize("is_writing", [False, True])
