@@ -5,6 +5,7 @@ import trio
 
 from raftd.api.kv.store import Store
 from raftd.api.leases.leases import Leases
+from raftd.workloads.services import SUSPENSION_S
 from tests.raftd.api.elected import ROOT, TTL, elected, now
 from tests.raftd.api.recording import record
 from tests.raftd.node.cluster import Port, running
@@ -40,7 +41,7 @@ async def test_a_late_duplicate_response_does_not_extend_the_deadline(tmp_path):
 @pytest.mark.parametrize(
     ("ttl", "most"), [(2.4, 50), pytest.param(60, 300, marks=pytest.mark.long)]
 )
-async def test_the_attempts_are_limited_and_end_with_the_lease(tmp_path, monkeypatch, ttl, most):
+async def test_the_attempts_are_limited_and_end_with_a_suspension(tmp_path, monkeypatch, ttl, most):
     attempts = record(monkeypatch, Port, "open_spare")
     async with running(tmp_path) as cluster:
         host, other = await cluster.followers()
@@ -52,7 +53,7 @@ async def test_the_attempts_are_limited_and_end_with_the_lease(tmp_path, monkeyp
             await trio.sleep(ttl)
             assert not attempts  # A majority still responds.
             cluster.network.isolate(host.name, cluster.names)
-            await trio.sleep(ttl + 5)
+            await trio.sleep(ttl + SUSPENSION_S + 2)
             times = [time for time, _, name, _ in attempts if name == other.name]
-            assert 0 < session.until_ms / 1000 - max(times) < 0.03
-            assert len(times) <= most
+            assert 0 < session.until_ms / 1000 + SUSPENSION_S - max(times) < 0.03
+            assert len(times) <= most + 40 * SUSPENSION_S
