@@ -167,6 +167,8 @@ class Peer:
         self._dial_timeout = DIAL_TIMEOUTS[0]
         self._rate = EXPECTED_RATE
         self._unanswered_since: float | None = None
+        self._bytes_ahead = 0
+        """The bytes in flight at that time, which may delay the first response."""
         self.is_closed = False
 
     @property
@@ -184,6 +186,7 @@ class Peer:
             return Future.failed(Unreachable(refused, sent=False))
         if self._unanswered_since is None:
             self._unanswered_since = trio.current_time()
+            self._bytes_ahead = self.in_flight + len(request)
         slot = self._idle.pop() if self._idle else CallSlot(self, self._scheduler, self._socket)
         self._busy.add(slot)
         self.in_flight += len(request)
@@ -209,16 +212,19 @@ class Peer:
             slot.close()
 
     def timed_out(self, slot: CallSlot) -> None:
-        self.reconnect_if_dead()
+        self._reconnect_after(DEAD_TIMEOUT + self.in_flight / self._rate)
         if slot.bulk:
             self._rate = max(self._rate // 2, MIN_RATE)
         self.lost(slot)
 
     def reconnect_if_dead(self) -> None:
-        """Replace the connection if its calls have had no response for too long."""
+        """Replace the connection if a response is overdue even for the slowest link. The requests
+        that were sent after the silence had begun do not count, so a busy node is not slower."""
+        self._reconnect_after(max(DEAD_TIMEOUT, 2 * self._bytes_ahead / MIN_RATE))
+
+    def _reconnect_after(self, silence_s: float) -> None:
         since = self._unanswered_since
-        dead_timeout = DEAD_TIMEOUT + self.in_flight / self._rate
-        if since is not None and trio.current_time() - since >= dead_timeout:
+        if since is not None and trio.current_time() - since >= silence_s:
             self._dial()
 
     def lost(self, slot: CallSlot) -> None:

@@ -211,8 +211,8 @@ class Peers:
                     self._scheduler.in_task(check, failures=failures).when_done(answer.follow)
 
         if isinstance(message, AppendEntriesRequest):
-            # A new leader's connection may have been silent since before the election, and a
-            # suspended holder has only a second to receive the entries that it has missed.
+            # After an outage, a suspended holder has only a second to receive the entries that it
+            # has missed. TCP's next retransmission can come later than that.
             self._network.reconnect_if_dead(peer)
         request = codec.encode(self._envelope(peer, message))
         self._network.call(peer, request, timeout, bulk=bulk, spare=spare).when_done(arrived)

@@ -152,6 +152,7 @@ async def test_a_dead_connection_can_be_replaced_before_its_call_times_out(monke
         accepted = between.accepted
         between.frozen = lambda number: number <= accepted
         waiting = client.call("a", b"x", 600)
+        client.call("a", bytes(LARGE), 600, bulk=True)
         client.reconnect_if_dead("a")
         await trio.sleep(0.1)
         assert not waiting.is_done
@@ -161,3 +162,16 @@ async def test_a_dead_connection_can_be_replaced_before_its_call_times_out(monke
         with pytest.raises(Unreachable, match="was lost"):
             await waiting
         assert await eventually(lambda: client.call("a", b"x", 5)) == b"x"
+
+
+async def test_a_connection_that_carries_a_large_request_is_not_replaced_early(monkeypatch):
+    monkeypatch.setattr(peer, "DEAD_TIMEOUT", 0.03)
+    async with transport(brief) as server, proxy(port_of(server)) as between, caller() as client:
+        client.set_peer("a", between.address)
+        await eventually(lambda: client.call("a", b"x", 5))
+        between.rate = 2 * LARGE
+        large = client.call("a", bytes(LARGE), 60, bulk=True)
+        while not large.is_done:
+            client.reconnect_if_dead("a")
+            await trio.sleep(0.02)
+        assert await large == bytes(10)
