@@ -227,9 +227,12 @@ class AddressMaintainer:
     def _wait_for_link(self, now: float, link: Link | None) -> float:
         """Return when to look again at an interface that is down, or missing if `link` is None.
 
-        Raises AddressError if that has lasted for LINK_TIMEOUT_S, or if it has never been up."""
+        Raises AddressError if it has never been up. After LINK_TIMEOUT_S, this also raises the
+        error to cause a failover. That is pointless while no deadline applies, and while the set is
+        suspended, because the switch may be down for all hosts."""
         was_up = self.link is not None
-        if was_up:
+        has_been_up = was_up or self._link_deadline > 0
+        if was_up or (has_been_up and not 0 < self._time_left() < math.inf):
             self.link = None
             self._link_deadline = now + LINK_TIMEOUT_S
         if now >= self._link_deadline:

@@ -67,6 +67,7 @@ class Suspension:
         tenure = self._tenure
         abandon_at = tenure.until + SUSPENSION_S
         confirm_by = math.inf
+        failure = ""
         while self._host.now() < min(abandon_at, confirm_by) and self._may_stay_suspended():
             current_loss = tenure.renew()
             if not tenure.is_suspended:
@@ -78,19 +79,22 @@ class Suspension:
                 except LeaseLost as lost:
                     return loss._replace(reason=lost.reason)
                 except CallFailed as error:
-                    loss = loss._replace(reason=f"cannot confirm it after an outage: {error}")
+                    # A later call has only the rest of the time, so its error says less.
+                    failure = failure or f"cannot confirm it after an outage: {error}"
                 else:
                     return None
             agent.poll_commands()
             tenure.feed()
             tenure.sleep(min(STEP_S, tenure.margins.tick_s))
-        return loss
+        return loss._replace(reason=failure or loss.reason)
 
     def _may_stay_suspended(self) -> bool:
         """Remove the addresses, and return whether nothing else requires a stop. The removal is
         repeated, because a delayed address process may have added its address once more."""
         agent = self._agent
         if not agent.withdraw_addresses() or self._host.must_exit:
+            return False
+        if not agent.runner.is_unchanged:  # An address whose process has exited would not return.
             return False
         # The set may have gained a service, which must not keep running without the lock.
         return not agent.runner.poll_changes()

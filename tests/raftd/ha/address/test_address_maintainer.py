@@ -62,6 +62,7 @@ def test_an_address_that_is_removed_only_occasionally_is_always_added_again(host
 
 @pytest.mark.parametrize("state", [DOWN, None])
 def test_an_interface_may_be_down_until_the_link_timeout(host: Host, state: Link | None) -> None:
+    host.deadline = host.now + 1000
     host.run(60)
     host.state = state
     host.turn()
@@ -74,6 +75,30 @@ def test_an_interface_may_be_down_until_the_link_timeout(host: Host, state: Link
     host.turn()
     with pytest.raises(AddressError, match=r"cannot assign .* is down"):
         host.run(LINK_TIMEOUT_S)
+
+
+@pytest.mark.parametrize("state", [DOWN, None])
+@pytest.mark.parametrize("left_s", [2, math.inf], ids=["suspended", "maintenance mode"])
+def test_an_interface_may_stay_down_while_no_failover_could_help(host, state, left_s):
+    host.deadline = host.now + left_s
+    host.state = state
+    host.turn()
+    host.run(3 * LINK_TIMEOUT_S)
+    host.has_address = False
+    host.state = UP
+    host.deadline = host.now + 1000
+    host.turn()
+    assert host.has_address
+
+
+def test_the_link_timeout_applies_again_after_a_suspension(host):
+    host.deadline = host.now + 2
+    host.state = DOWN
+    host.turn()
+    host.run(2 * LINK_TIMEOUT_S)
+    host.deadline = host.now + 1000
+    with pytest.raises(AddressError, match="is down"):
+        host.run(LINK_TIMEOUT_S + 1)
 
 
 def test_an_interface_that_is_down_at_the_start_is_an_immediate_error() -> None:

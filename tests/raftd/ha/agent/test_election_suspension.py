@@ -196,7 +196,7 @@ def test_a_frozen_agent_confirms_its_locks_before_the_address_returns(world):
     assert (world.running(), said(holder, "resumed")) == (["node1"], 1)
 
 
-@pytest.mark.parametrize("reason", ["exit", "service", "address remains"])
+@pytest.mark.parametrize("reason", ["exit", "service", "address remains", "address fails"])
 def test_a_suspended_set_is_stopped_immediately_if_necessary(world, reason):
     holder = world["node1"]
     until_withdrawn(world, *world.machines.values())
@@ -208,6 +208,8 @@ def test_a_suspended_set_is_stopped_immediately_if_necessary(world, reason):
             holder.files.reloads += 1
         case "address remains":
             holder.keeps_address = True
+        case "address fails":
+            holder.has_address = False
     world.run(0.5)
     assert not holder.is_started
 
