@@ -106,7 +106,7 @@ class Service(NamedTuple):
         """Return whether the current start follows an outage, because nothing shows that the set
         was available until a moment ago."""
         found, holder = agents.last_run(self.changes), self.report(self.candidates[0])
-        if found is None or not holder.phase:
+        if found is None:
             return False
         last, end = found
         is_other_set = bool(last.units and holder.units) and last.units != holder.units

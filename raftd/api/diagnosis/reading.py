@@ -21,6 +21,7 @@ from raftd.workloads.disks import Disk, decode_all
 from raftd.workloads.jobs import SUCCESS, Run
 from raftd.workloads.reboots import Turn
 from raftd.workloads.services import Candidate, Move
+from raftd.workloads.status import QueueStatus
 
 _CHANGES = 50
 """How many changes to a set's reports are searched for the time when it began to stop or start."""
@@ -127,7 +128,8 @@ class WorkloadReader:
                 if each is queue[0] and boot and boot.modified > item.modified:
                     later_boot = _text(boot.value)
         service = Service(queue, own, boot=later_boot, flaps=self._flaps.get(unit, ()))
-        if own and not service.says_it_runs:
+        is_starting = bool(queue) and queue[0].status is QueueStatus.WAITS
+        if (own or is_starting) and not service.says_it_runs:
             changes = [
                 agents.ReportChange(_text(each.key), each.time_ms, agents.decode(each.value or b""))
                 for each in await self._history(f"{keys.AGENTS}{unit}/", _CHANGES, prefix=True)

@@ -249,9 +249,10 @@ async def test_an_outage_stays_a_finding_until_the_next_start_has_ended(
             await agent.join()
             await trio.sleep(gap_s)
             await agent.join()
+            expected = [] if is_orderly and gap_s < 20 else ["service-slow"]
+            assert list(await of_the_unit(host)) == expected  # A busy agent reports late.
             for phase in (*rng.sample([WAITING, CLAIMING], rng.randrange(2)), STARTING):
                 await agent.report(phase)
-                expected = [] if is_orderly and gap_s < 20 else ["service-slow"]
                 assert list(await of_the_unit(host)) == expected
             await agent.say(QueueStatus.RUNS)
             await agent.report(RUNNING)
