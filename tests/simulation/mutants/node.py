@@ -184,7 +184,7 @@ def timer_is_not_set_again(patches: Patches) -> None:
     original = patches.set(Loop, "_timed_out", timed_out)
 
 
-@mutation("a timer before all others is not noticed")
+@mutation("a timer before all others is not noticed", story=stories.short_timers_on_an_idle_node)
 def earlier_timer_is_not_noticed(patches: Patches) -> None:
     def at(self: Scheduler, time: float, call: Call) -> Timer:
         event, self._earlier_timer = self._earlier_timer, trio.Event()

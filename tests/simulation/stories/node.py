@@ -337,3 +337,21 @@ async def _answer_by_a_snapshot(stage: Stage, leader: Process, write: Future[byt
     except OutcomeUnknown as error:
         raise Violation("exactly once", f"a majority answers, but: {error}") from error
     stage.world.outcomes.acknowledged(_ONCE, decode_result(result).revision, result)
+
+
+@story
+async def short_timers_on_an_idle_node(stage: Stage) -> None:
+    """Each timer is due long before the next heartbeat, which would wake the node up."""
+    *_, follower = await stage.nodes()
+
+    async def wait() -> None:
+        await trio.sleep(0.013)  # The turn that has started this task is over.
+        due: Future[None] = Future()
+        follower.node.core.scheduler.at(trio.current_time() + 0.002, partial(due.set, None))
+        await due
+
+    for _ in range(20):
+        began = stage.world.now
+        await follower.order(wait)
+        if (seconds := stage.world.now - began) > 0.03:
+            raise Violation("timers are on time", f"a wait of 0.015 s took {seconds:.3f} s")
