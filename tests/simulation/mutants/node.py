@@ -215,7 +215,7 @@ def unknown_write_is_sent_again(patches: Patches) -> None:
     original = patches.set(batches, "ask", ask)
 
 
-@mutation("a refusal counts although the leader was asked before", "elections")
+@mutation("a refusal counts after an earlier request", story=stories.repeated_write_is_refused)
 def late_refusal_counts(patches: Patches) -> None:
     def answered(self: ForwardBatches, batch: Any, answer: Future[Any]) -> None:
         batch.is_uncertain = False

@@ -322,6 +322,28 @@ async def write_lost_with_a_log(stage: Stage) -> None:
     await _answer_by_a_snapshot(stage, await stage.leader(after=old), write)
 
 
+@story
+async def repeated_write_is_refused(stage: Stage) -> None:
+    """The leader commits a forwarded write, and its response is lost. It has stepped down when the
+    write is repeated, and refuses it. The next leader must not append the write again."""
+    old, new, asked = await stage.nodes()
+    network = stage.world.network
+    await trio.sleep(1)
+    network.cut |= {(old.name, asked.name), (new.name, asked.name)}
+    write = _write(asked, _ONCE)
+    await trio.sleep(0.1)
+    await stage.transfer_leadership(new)
+    stage.delay(RequestVoteResponse, math.inf)  # The node does not learn of the new term yet.
+    network.cut.remove((old.name, asked.name))
+    await trio.sleep(6)
+    stage.heal()
+    network.starved.add(asked.name)
+    await trio.sleep(1)
+    network.starved.clear()
+    result = await write
+    stage.world.outcomes.acknowledged(_ONCE, decode_result(result).revision, result)
+
+
 def _write(process: Process, body: bytes) -> Future[bytes]:
     return process.ask(partial(process.node.propose, body, uid=1, timeout=60))
 
