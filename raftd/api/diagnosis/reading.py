@@ -128,8 +128,8 @@ class WorkloadReader:
                 if each is queue[0] and boot and boot.modified > item.modified:
                     later_boot = _text(boot.value)
         service = Service(queue, own, boot=later_boot, flaps=self._flaps.get(unit, ()))
-        is_starting = bool(queue) and queue[0].status is QueueStatus.WAITS
-        if (own or is_starting) and not service.says_it_runs:
+        # A part of another set has no reports, and its condition is that of the other set.
+        if queue and queue[0].status is not QueueStatus.PART and not service.says_it_runs:
             changes = [
                 agents.ReportChange(_text(each.key), each.time_ms, agents.decode(each.value or b""))
                 for each in await self._history(f"{keys.AGENTS}{unit}/", _CHANGES, prefix=True)
