@@ -21,13 +21,13 @@ import trio
 from raftd.api.base.access import Action, Caller, check
 from raftd.api.base.limits import within
 from raftd.api.leases.leases import Leases
+from raftd.api.leases.lock_queue import KEY_DELETED
 from raftd.api.leases.locks import MAX_NAME_BYTES, Locks
 from raftd.api.leases.sessions import LeaseValidity
 from raftd.errors import LeaseLost
 from raftd.state_machine.kv.queries import Claim
 
 MAX_LOCKS = 10_000
-KEY_DELETED = "its key was deleted"
 
 
 async def confirm_locks(

@@ -17,6 +17,7 @@ from raftd.state_machine.kv.queries import Queue, Queued
 
 FRONT = 16
 """A session with fewer than this many ahead of it is told its new position immediately."""
+KEY_DELETED = "its key was deleted"
 
 
 class _Position(msgspec.Struct, frozen=True, gc=False):
@@ -84,7 +85,7 @@ class LockQueue:
         if position.token != token:
             # The key is also missing while this node has not applied the entry that created it.
             if self._applied_index >= token:
-                session.lose("its key was deleted")
+                session.lose(KEY_DELETED)
         elif allowed != holders and (known is None or known.before):
             noun = "holder" if allowed == 1 else "holders"
             session.lose(
