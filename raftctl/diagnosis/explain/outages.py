@@ -12,7 +12,7 @@ indefinitely. An upper bound therefore needs an observation by the holder's agen
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import groupby, islice
 
 from raftctl.diagnosis.contact import Contact
@@ -53,20 +53,22 @@ def outages(connection: NodeConnection, unit: str, *, is_elected: bool) -> list[
         events += found
     events = [each for each in events if each.revision >= complete_from]
     events.sort(key=lambda each: each.revision)
-    corrected = runs.corrected(_replay(events), _reported_runs(events))
-    corrected = with_suspensions(corrected, events)
+    reports = {event: agents.decode(event.text) for event in events if event.key.startswith(AGENTS)}
+    corrected = runs.corrected(_replay(events), _reported_runs(events, reports))
+    corrected = with_suspensions(corrected, reports)
     return [outage for outage in corrected if is_elected or outage.end_ms is not None]
 
 
-def _reported_runs(events: Iterable[KeyChange]) -> Iterator[runs.Run]:
+def _reported_runs(
+    events: Iterable[KeyChange], reports: Mapping[KeyChange, agents.Report]
+) -> Iterator[runs.Run]:
     restored_ms = 0
     for event in events:
         if _is_restore(event):
             restored_ms = event.time_ms
-        if not event.key.startswith(AGENTS):
+        if event not in reports:
             continue
-        report = agents.decode(event.text)
-        run = runs.run_in(report, event.node, event.time_ms)
+        run = runs.run_in(reports[event], event.node, event.time_ms)
         # Other hosts may have run the set in the part of the history that a restore has discarded.
         if run.stopped_ms is None or run.stopped_ms > restored_ms:
             yield run

@@ -5,23 +5,21 @@ Such a suspension changes no key while it lasts. Only the holder's next report s
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Mapping, Sequence
 from operator import attrgetter
 
 from raftctl.diagnosis.explain.history import KeyChange
 from raftctl.diagnosis.explain.outage import SUSPENDED, Outage
 from raftd.workloads import agents
-from raftd.workloads.keys import AGENTS
 
 
-def with_suspensions(outages: Sequence[Outage], events: Iterable[KeyChange]) -> list[Outage]:
+def with_suspensions(
+    outages: Sequence[Outage], reports: Mapping[KeyChange, agents.Report]
+) -> list[Outage]:
     """Add the reported suspensions to the outages. Both arguments and the result are oldest first.
     A suspension that overlaps a recorded outage is omitted, so that no time counts twice."""
     suspensions: dict[tuple[str, agents.Gap], Outage] = {}
-    for event in events:
-        if not event.key.startswith(AGENTS):
-            continue
-        report = agents.decode(event.text)
+    for event, report in reports.items():
         offset_ms = event.time_ms - report.clock_ms
         for gap in report.gaps:
             # A write that has timed out may have taken effect, and is repeated nevertheless.
