@@ -27,6 +27,8 @@ class Connection(msgspec.Struct):
     pipe: pynng.Pipe
     listener: int
     """nng's number of the listener that has accepted it."""
+    dialer: int
+    """nng's number of the dialer that has opened it."""
     sender: str | None = None
     """The sender of its first request. Empty if that is unreadable, None before any request."""
 
@@ -40,7 +42,7 @@ class Connections:
         self._lock = threading.Lock()
         self._pipes: dict[int, Connection] = {}
         self._closed = 0
-        self.on_closed: Callable[[], object] = bool
+        self.on_closed: Callable[[Connection], object] = bool
         """Called in one of nng's threads after a connection has closed."""
         socket.add_pre_pipe_connect_cb(self._added)
         socket.add_post_pipe_connect_cb(self._established)
@@ -68,7 +70,11 @@ class Connections:
             _close(known.pipe)
 
     def _added(self, pipe: pynng.Pipe) -> None:
-        added = Connection(pipe, lib.nng_listener_id(lib.nng_pipe_listener(pipe.pipe)))
+        added = Connection(
+            pipe,
+            listener=lib.nng_listener_id(lib.nng_pipe_listener(pipe.pipe)),
+            dialer=lib.nng_dialer_id(lib.nng_pipe_dialer(pipe.pipe)),
+        )
         with self._lock:
             self._pipes[pipe.id] = added
             if len(self._pipes) <= self._limit:
@@ -94,8 +100,9 @@ class Connections:
 
     def _removed(self, pipe: pynng.Pipe) -> None:
         with self._lock:
-            self._pipes.pop(pipe.id, None)
-        self.on_closed()
+            known = self._pipes.pop(pipe.id, None)
+        if known is not None:
+            self.on_closed(known)
 
 
 def _close(pipe: pynng.Pipe) -> None:

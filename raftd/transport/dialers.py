@@ -23,7 +23,7 @@ import trio
 
 from raftd.scheduler.scheduler import Scheduler
 from raftd.transport import streams
-from raftd.transport.connections import Connections
+from raftd.transport.connections import Connection, Connections
 from raftd.transport.errors import ConnectionRefused, NotConnected, Rejected, WrongCertificate
 from raftd.transport.hosts import ResolvedHost, reason_of
 from raftd.transport.link import REFUSAL, REP_GREETING, REQ_GREETING, Link
@@ -195,8 +195,12 @@ class PlainDialer(Dialer):
         super().__init__(scheduler, nng, host)
         self._needs_probe = host.address.is_name
         """False for the first attempt at a fixed address, which a probe would only delay."""
+        self._dialer_id: int | None = None
+        """nng's number of the dialer of the latest attempt."""
         self._closed = trio.lowlevel.ParkingLot()
-        self._connections.on_closed = partial(scheduler.next, self._connection_closed)
+        self._connections.on_closed = lambda closed: scheduler.next(
+            partial(self._connection_closed, closed)
+        )
 
     async def diagnose(self) -> None:
         trouble = None
@@ -218,11 +222,14 @@ class PlainDialer(Dialer):
         except pynng.NNGException as error:
             raise NotConnected(str(error).lower()) from None
         self.trouble = None
+        self._dialer_id = dialer.id
         with closing(dialer):
             await self._closed.park()
 
-    def _connection_closed(self) -> None:
+    def _connection_closed(self, closed: Connection) -> None:
         self._was_connected = True
+        if closed.dialer != self._dialer_id:  # nng can report a replaced connection late
+            return
         if not self._connections:  # nng may have reconnected already
             self._closed.unpark_all()
 

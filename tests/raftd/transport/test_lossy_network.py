@@ -40,8 +40,13 @@ async def test_a_peer_is_reached_again_after_each_restart() -> None:
                 assert await eventually(lambda: client.call("a", b"x", 5)) == b"x"
 
 
-async def test_a_lost_connection_ends_the_call_and_the_request_is_not_repeated() -> None:
+async def test_a_lost_connection_ends_the_call_and_the_request_is_not_repeated(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """pitfall 86: nng would send it again. Here it counts as lost."""
+    # nng reconnects after a random part of this time. If that were before the dialer notices the
+    # loss, the number of connections would vary.
+    monkeypatch.setattr(peer, "RECONNECT_MS", (10**9, 10**9))
     handled: list[bytes] = []
     asked = trio.Event()
 
@@ -243,6 +248,27 @@ async def test_an_attempt_to_connect_that_hangs_is_replaced(
                 await client.call("a", b"y", 5)
         assert await eventually(lambda: client.call("a", b"y", 5)) == b"y"
         assert between.accepted == 3 + probes_per_reconnection()
+
+
+async def test_a_replaced_connection_that_closes_late_does_not_abort_its_successor(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    late = []
+    async with transport(echo) as server, proxy(port_of(server)) as between, caller() as client:
+        client.set_peer("a", between.address)
+        await eventually(lambda: client.call("a", b"x", 5))
+        dialer = client._dialer("a")
+        successor = 2 + probes_per_reconnection()
+        between.frozen = lambda number: number == successor
+        with monkeypatch.context() as delayed:
+            delayed.setattr(dialer._connections, "on_closed", lambda *args: late.append(args))
+            dialer.redial()
+            await until(lambda: late and between.accepted == successor)
+        dialer._connections.on_closed(*late[0])
+        await trio.sleep(0.05)
+        between.thaw()
+        await eventually(lambda: client.call("a", b"y", 5))
+        assert between.accepted == successor
 
 
 async def test_the_time_to_connect_grows_until_a_connection_succeeds(
