@@ -18,18 +18,23 @@ def with_suspensions(
 ) -> list[Outage]:
     """Add the reported suspensions to the outages. Both arguments and the result are oldest first.
     A suspension that overlaps a recorded outage is omitted, so that no time counts twice."""
+    separate = [
+        suspension
+        for suspension in _reported_suspensions(reports)
+        if not any(_overlap(outage, suspension) for outage in outages)
+    ]
+    return sorted([*outages, *separate], key=attrgetter("latest_ms"))
+
+
+def _reported_suspensions(reports: Mapping[KeyChange, agents.Report]) -> list[Outage]:
+    """Return each suspension once, with the times of its first report."""
     suspensions: dict[tuple[str, agents.Gap], Outage] = {}
     for event, report in reports.items():
         offset_ms = event.time_ms - report.clock_ms
         for gap in report.gaps:
             # A write that has timed out may have taken effect, and is repeated nevertheless.
             suspensions.setdefault((event.key, gap), _outage(gap, event.node, offset_ms))
-    separate = [
-        suspension
-        for suspension in suspensions.values()
-        if not any(_overlap(outage, suspension) for outage in outages)
-    ]
-    return sorted([*outages, *separate], key=attrgetter("latest_ms"))
+    return list(suspensions.values())
 
 
 def _outage(gap: agents.Gap, node: str, offset_ms: int) -> Outage:
