@@ -1,5 +1,5 @@
 """The commands of docs/store/patroni.md make a database that survives a host.
-Those of docs/install/recipes.md give its primary an address."""
+Those of docs/install/recipes.md give its primary an address, with and without haproxy."""
 
 import re
 import time
@@ -8,6 +8,7 @@ from contextlib import ExitStack
 import pytest
 
 from tests.hosts.package import debian
+from tests.hosts.package.elected import moves_from
 from tests.hosts.package.hosts import ADDRESSES, Hosts, set_address
 from tests.hosts.package.machine import Machine
 from tests.hosts.package.pages import DOCS, follow, recipe, subsection_of
@@ -16,11 +17,17 @@ pytestmark = pytest.mark.long
 
 PAGE = (DOCS / "store/patroni.md").read_text()
 PATIENCE = 240
+PROXIED = "PGPASSWORD=secret psql 'host=192.0.2.10 port=5000 user=postgres connect_timeout=2' -qAt"
+CLIENT = f"""
+while sleep 0.1; do
+    {PROXIED} -c 'SELECT pg_is_in_recovery()' >>/root/answers
+done
+"""
 
 
 @pytest.fixture
 def hosts(system, shared, tmp_path):
-    packages = ("patroni", "postgresql", "python3-etcd", "curl")
+    packages = ("patroni", "postgresql", "python3-etcd", "curl", "haproxy")
     tree = debian.system(system.name.partition("-")[0], *packages)
     with Hosts.boot(tree, shared, tmp_path) as hosts:
         for host in hosts.values():
@@ -108,31 +115,84 @@ def test_the_primary_outlives_all_original_nodes(hosts, installed, shared, tmp_p
         assert primary.sh(f"{psql} 'SELECT pg_postmaster_start_time()'") == started
 
 
+def wait_for_replicas(hosts):
+    for node, host in hosts.items():
+        host.until(f"curl --silent --fail http://{ADDRESSES[node]}:8008/read-only", PATIENCE)
+
+
+def leader(host):
+    return host.sh("raftctl kv get /service/main/leader")
+
+
+def switch_over(hosts, node):
+    wait_for_replicas(hosts)
+    switch = f"patronictl -c /etc/patroni/config.yml switchover --force --candidate {node}"
+    has_switched = f"raftctl kv get /service/main/leader | grep {node}"
+    hosts[node].until(f"{switch} | grep Successfully || {has_switched}", PATIENCE)
+
+
 def test_an_address_follows_the_primary(hosts):
     psql = "PGPASSWORD=secret psql 'host=192.0.2.10 user=postgres connect_timeout=2' -Atc"
-    patronictl = "patronictl -c /etc/patroni/config.yml"
 
     def primary(host):
         """Wait until a write through the address succeeds."""
         host.until(f"{psql} 'CREATE TEMPORARY TABLE t (n int)'", PATIENCE)
-        return host.sh("raftctl kv get /service/main/leader")
+        return leader(host)
 
-    def wait_for_replicas():
-        for node, host in hosts.items():
-            url = f"http://{ADDRESSES[node]}:8008/read-only"
-            ask = f"import urllib.request as r; r.urlopen('{url}')"
-            host.until(f'python3 -Sc "{ask}"', PATIENCE)
-
-    wait_for_replicas()
-    first = hosts["node1"].sh("raftctl kv get /service/main/leader")
+    wait_for_replicas(hosts)
+    first = leader(hosts["node1"])
     follow(recipe("An address that follows Patroni"), hosts)
+    assert len({host.sh("cat /etc/raftd/units/*") for host in hosts.values()}) == 1
     assert primary(hosts["node1"]) == first
     second, third = (node for node in hosts if node != first)
-    wait_for_replicas()
-    switch = f"{patronictl} switchover --force --candidate {second} | grep Successfully"
-    hosts[first].until(f"{switch} || raftctl kv get /service/main/leader | grep {second}", PATIENCE)
+    switch_over(hosts, second)
     assert primary(hosts[third]) == second
     hosts[third].until("raftctl status --check")
-    wait_for_replicas()
+    wait_for_replicas(hosts)
     hosts.power_off(second)
     assert primary(hosts[third]) != second
+
+
+def written_through_haproxy(client):
+    """Wait until a write succeeds, and return the node that has accepted it."""
+    write = "CREATE TEMPORARY TABLE t AS SELECT inet_server_addr(); TABLE t"
+    address = client.until(f"{PROXIED} -c '{write}'", PATIENCE)
+    (node,) = (node for node in ADDRESSES if ADDRESSES[node] == address)
+    return node
+
+
+def test_haproxy_forwards_to_the_primary_after_a_switchover_and_a_power_cut(hosts):
+    wait_for_replicas(hosts)
+    follow(recipe("haproxy with a virtual IP"), hosts)
+    assert len({host.sh("cat /etc/raftd/units/*") for host in hosts.values()}) == 1
+    first = leader(hosts["node1"])
+    second, third = (node for node in hosts if node != first)
+    client = hosts[third]
+    assert written_through_haproxy(client) == first
+    client.until("raftctl units show haproxy | grep 'preflight passes.*preflight passes'")
+    assert "WARNING" not in client.sh("haproxy -c -f /etc/haproxy/haproxy.cfg 2>&1")
+
+    # Debian's default configuration closes a connection after 50 seconds of silence.
+    assert client.sh(f"(echo 'SELECT 1;'; sleep 55; echo 'SELECT 2;') | {PROXIED}") == "1\n2"
+
+    # A haproxy that has just started does not know yet which servers are replicas.
+    client.write("/root/client", CLIENT)
+    client.sh("systemd-run --unit client sh /root/client")
+    for node in (first, second, first, second):
+        client.until(f"raftctl units move haproxy {node}")
+        assert written_through_haproxy(client) == first
+    assert set(client.sh("cat /root/answers").split()) == {"f"}
+
+    started = hosts[second].show("haproxy", "InvocationID")
+    switch_over(hosts, second)
+    assert written_through_haproxy(client) == second
+    wait_for_replicas(hosts)
+    client.until("raftctl status --check")
+    assert hosts[second].show("haproxy", "InvocationID") == started
+    assert "health/" not in hosts[second].journal("-t", "haproxy"), "each probe is logged"
+
+    hosts.power_off(second)
+    holder = hosts[moves_from(second, client)]
+    started = holder.show("haproxy", "InvocationID")
+    assert written_through_haproxy(client) == leader(client) != second
+    assert holder.show("haproxy", "InvocationID") == started, "it restarted without a primary"

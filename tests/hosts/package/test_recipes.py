@@ -1,6 +1,6 @@
 """Runs the commands of docs/tutorials/getting-started.md and docs/install/recipes.md.
 
-Patroni's recipe is in test_patroni.py, and the Ansible playbooks are in test_ansible*.py.
+Patroni's recipes are in test_patroni.py, and the Ansible playbooks are in test_ansible*.py.
 """
 
 import json
