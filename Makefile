@@ -88,6 +88,7 @@ test-short: $(VENV)/dev.stamp
 	PYTEST_DEBUG_TEMPROOT=$$($(BIN)/python -m tests.support.in_memory) $(PYTEST) $(UNBOOTED) -m '$(SHORT)'
 
 # MARKED=system selects the real-time tests, and MARKED='not system' selects the others.
+# MARKED=release selects those that CI omits.
 test-long: $(VENV)/dev.stamp
 	$(PYTEST) $(UNBOOTED) -m 'not ($(SHORT))$(if $(MARKED), and ($(MARKED)))'
 

@@ -11,7 +11,9 @@ pytestmark = pytest.mark.long
 SEEDS = int(os.environ.get("CRASH_SEEDS", "18"))
 
 
-@pytest.mark.parametrize("seed", range(1, SEEDS))
+@pytest.mark.parametrize(
+    "seed", [pytest.param(n, marks=pytest.mark.release) if n > 6 else n for n in range(1, SEEDS)]
+)
 def test_a_failover_stays_within_its_bound(seed):
     result = play(stories.failover_under_random_crashes, seed).run()
     assert not result.property, f"{result.property}: {result.text}"

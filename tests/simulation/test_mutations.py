@@ -11,7 +11,13 @@ pytestmark = pytest.mark.xdist_group("simulation")  # seeds without a bug are ru
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("bug", mutations.every(), ids=lambda bug: bug.name)
+@pytest.mark.parametrize(
+    "bug",
+    [
+        pytest.param(bug, id=bug.name, marks=() if bug.story else pytest.mark.release)
+        for bug in mutations.every()
+    ],
+)
 def test_the_simulation_catches_each_mutation(bug: Mutation) -> None:
     """A mutation without a story must fail its known seed, or one of a few other seeds."""
     caught = mutations.hunt(bug)

@@ -22,7 +22,11 @@ from tests.hosts.package.machine import Machine
 from tests.hosts.package.services import SERVICES
 
 _HERE = Path(__file__).parent
-_LONG_ON_LATER_SYSTEMS = {"test_hosts", "test_jobs", "test_locks", "test_next_start", "test_reboot"}
+_SHORT_ON_LATER_SYSTEMS = {
+    *("test_package", "test_repository", "test_readme"),  # installation and upgrades
+    *("test_etcd", "test_library", "test_sets"),  # the system's libraries, Python and systemd
+}
+"""CI runs the other modules only on the first Debian release."""
 NEXT_VERSION = "99.0.0"
 MEMBERS = """
 allow_plaintext = true
@@ -40,7 +44,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             # Each process of tests installs the package once in each system that it tests.
             suite = item.callspec.params["system"] if isinstance(item, pytest.Function) else ""
             item.add_marker(pytest.mark.xdist_group(f"{item.path.stem} {suite}"))
-            if suite != debian.SUITES[0] and item.path.stem in _LONG_ON_LATER_SYSTEMS:
+            if suite in debian.SUITES[1:] and item.path.stem not in _SHORT_ON_LATER_SYSTEMS:
                 item.add_marker(pytest.mark.long)
             if reason is not None and os.environ.get(history.REQUIRED):
                 raise pytest.UsageError(f"the package cannot be tested: {reason}")

@@ -99,9 +99,17 @@ def held_world(three):
     return world
 
 
-def seeds(usual, quick=0):
-    more = range(quick, int(os.environ.get("ELECTION_SEEDS", usual)))
-    return [*range(quick), *(pytest.param(each, marks=pytest.mark.long) for each in more)]
+def seeds(usual, quick=0, in_ci=2):
+    """Return the seeds of a test. `make test` runs the first `quick`, and CI the first `in_ci`,
+    which must cover all setups if the test chooses its setup by the seed."""
+    total = int(os.environ.get("ELECTION_SEEDS", usual))
+    in_ci = max(quick, min(total, in_ci))
+    long, release = pytest.mark.long, pytest.mark.release
+    return [
+        *range(quick),
+        *(pytest.param(seed, marks=long) for seed in range(quick, in_ci)),
+        *(pytest.param(seed, marks=[long, release]) for seed in range(in_ci, total)),
+    ]
 
 
 # ---- observations and other actions

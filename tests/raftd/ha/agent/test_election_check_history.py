@@ -63,7 +63,7 @@ def test_only_the_default_grace_doubles(tmp_path, setting, expected):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", seeds(4))
+@pytest.mark.parametrize("seed", seeds(4, in_ci=4))
 def test_a_health_check_never_causes_a_lasting_outage(three, seed):
     """A backend fails, starts are slow, and agents are replaced. No administrator intervenes."""
     world, chance = three(check=CHECK._replace(required=seed % 4 < 3)), random.Random(seed)

@@ -48,7 +48,7 @@ def test_new_agent_processes_neither_delay_nor_hasten_a_failover(three, seed):
     assert seconds_until(world, lambda: not world["node1"].is_started, 12) >= 8
 
 
-@pytest.mark.parametrize("seed", seeds(4))
+@pytest.mark.parametrize("seed", seeds(4, in_ci=4))
 def test_the_grace_period_counts_from_the_start_of_the_unit(three, seed):
     """Odd seeds have no saved state, as after an upgrade."""
     world, chance = three(check=CHECK._replace(grace_s=15)), random.Random(seed)

@@ -56,7 +56,7 @@ def _repair(world):
         machine.engine_hangs, machine.can_fork = False, True
 
 
-@pytest.mark.parametrize("seed", seeds(3))
+@pytest.mark.parametrize("seed", seeds(3, in_ci=3))
 def test_a_container_never_runs_on_two_hosts(three, seed):
     chance = random.Random(seed)
     margins = (USUAL, SLOW, FAST)[seed % 3]

@@ -30,7 +30,7 @@ from tests.raftd.ha.agent.steps import (
 __all__ = ["make_world", "three"]
 
 
-@pytest.mark.parametrize("seed", seeds(6, quick=1))
+@pytest.mark.parametrize("seed", seeds(6, quick=1, in_ci=4))
 def test_two_hosts_never_run_the_unit_whatever_happens(three, seed):
     chance = random.Random(seed)
     margins = (USUAL, SLOW, FAST)[seed % 3]

@@ -95,7 +95,7 @@ def assert_runs_again(world):
     assert world.running() == [world.queue()[0].node] == [world.record().claim.node]
 
 
-@pytest.mark.parametrize("seed", seeds(9, quick=1))
+@pytest.mark.parametrize("seed", seeds(9, quick=1, in_ci=4))
 def test_the_data_is_safe_and_the_set_returns_whatever_happens(disk_world, seed):
     chance = random.Random(seed)
     kind = KINDS[seed % len(KINDS)]
