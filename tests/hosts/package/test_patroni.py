@@ -18,9 +18,12 @@ pytestmark = pytest.mark.long
 PAGE = (DOCS / "store/patroni.md").read_text()
 PATIENCE = 240
 PROXIED = "PGPASSWORD=secret psql 'host=192.0.2.10 port=5000 user=postgres connect_timeout=2' -qAt"
-CLIENT = f"""
-while sleep 0.1; do
-    {PROXIED} -c 'SELECT pg_is_in_recovery()' >>/root/answers
+QUERIES_AFTER_RESTARTS = f"""
+PATH=$(echo /usr/lib/postgresql/*/bin):$PATH  # Debian's wrapper for psql starts too slowly.
+for _ in 1 2 3; do
+    systemctl restart haproxy
+    for _ in $(seq 20); do {PROXIED} -c 'SELECT pg_is_in_recovery()' || sleep 0.1; done
+    sleep 3
 done
 """
 
@@ -175,13 +178,10 @@ def test_haproxy_forwards_to_the_primary_after_a_switchover_and_a_power_cut(host
     # Debian's default configuration closes a connection after 50 seconds of silence.
     assert client.sh(f"(echo 'SELECT 1;'; sleep 55; echo 'SELECT 2;') | {PROXIED}") == "1\n2"
 
+    client.until(f"raftctl units move haproxy {second}")
+    assert written_through_haproxy(client) == first
     # A haproxy that has just started does not know yet which servers are replicas.
-    client.write("/root/client", CLIENT)
-    client.sh("systemd-run --unit client sh /root/client")
-    for node in (first, second, first, second):
-        client.until(f"raftctl units move haproxy {node}")
-        assert written_through_haproxy(client) == first
-    assert set(client.sh("cat /root/answers").split()) == {"f"}
+    assert set(hosts[second].sh(QUERIES_AFTER_RESTARTS).split()) == {"f"}
 
     started = hosts[second].show("haproxy", "InvocationID")
     switch_over(hosts, second)
