@@ -34,6 +34,7 @@ _COMMANDS = {
         "disks": "raftctl.commands.ha.disks:disks",
         "once": "raftctl.commands.ha.once:once",
         "jobs": "raftctl.commands.ha.jobs:jobs",
+        "setup": "raftctl.commands.ha.setup:setup",
         "elect": "raftctl.commands.ha.elect:elect",
     },
     "Host maintenance": {

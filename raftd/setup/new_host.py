@@ -103,7 +103,7 @@ def _list_missing(node: LocalNode, others: set[str]) -> list[str] | None:
             return None
     if missing:
         click.echo(_printable(f"These services are not set up on this host: {', '.join(missing)}"))
-        click.echo("On a host that has one, `raftctl units show UNIT` prints how to add it here.")
+    click.echo("To copy a host's services, jobs and timers, run `ssh HOST raftctl setup | sh`.")
     return missing
 
 

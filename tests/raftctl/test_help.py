@@ -33,6 +33,7 @@ _USE_THIS_HOST = {
     "once",
     "reboot",
     "restart",
+    "setup",
     "snapshot",
     "state",
     "version",

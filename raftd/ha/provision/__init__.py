@@ -12,6 +12,7 @@ trials        Runs the plan's health check and preflight command once.
 adding        Applies the plan, and waits for the agent.
 removing      Takes a set off this host.
 mounters      Finds the units that would mount a removed set's disk.
+script        Prints the whole setup as a shell script: `raftctl setup`.
 own_files     Writes files, and tells them from those of an administrator.
 directives    Parses and formats the lines of the generated unit files.
 

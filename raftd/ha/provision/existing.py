@@ -130,6 +130,11 @@ def changed(word: str, added: Sequence[str], removed: Sequence[str]) -> Request:
 def add_command(name: str, members: Sequence[SetUnit]) -> str:
     """Return the shell command that repeats this host's setup of the set `name` on another host.
     It omits what the administrator's own files configure, so `edited_files` must be copied too."""
+    return " ".join(map(_quoted, add_words(name, members)))
+
+
+def add_words(name: str, members: Sequence[SetUnit]) -> tuple[str, ...]:
+    """Return the words of `add_command`, without quotes."""
     present = _as_request(name)
     own = OwnFiles(name)
     words = ["--name", name.removesuffix(".target")] if present.is_group else [_as_typed(name)]
@@ -148,7 +153,7 @@ def add_command(name: str, members: Sequence[SetUnit]) -> str:
             words.append(settings.OPTIONS[key].name)
             if value is not True:  # A flag such as --fence has no value.
                 words.append(str(value))
-    return "raftctl units add " + " ".join(map(_quoted, words))
+    return ("raftctl", "units", "add", *words)
 
 
 def _as_typed(unit: str) -> str:
@@ -191,10 +196,15 @@ def edited_files(name: str, graph: Graph, members: Sequence[SetUnit]) -> list[st
         for other in members:
             paths.add(f"{own.target.parent}/{unit.id}.wants/{other.name}")
             paths.add(f"{own.target.parent}/{unit.id}.requires/{other.name}")
-    recreated = set(own.found())
-    if own.is_foreign(own.drop_in(name)):
-        # The command then has no addresses or disks, so it would not write the parts' drop-ins.
-        recreated &= {own.settings}
-    paths -= {str(path) for path in recreated}
+    paths -= {str(path) for path in recreated_files(name)}
     present = [path for path in paths if os.path.lexists(path)]
     return sorted(path for path in present if not path.startswith(_NOT_BY_HAND))
+
+
+def recreated_files(name: str) -> set[Path]:
+    """Return the set's files that `add_command` writes again."""
+    own = OwnFiles(name)
+    if own.is_foreign(own.drop_in(name)):
+        # The command then has no addresses or disks, so it would not write the parts' drop-ins.
+        return set(own.found()) & {own.settings}
+    return set(own.found())
