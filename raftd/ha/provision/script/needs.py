@@ -101,7 +101,7 @@ def _is_program(word: str) -> bool:
 
 def _installed(program: str) -> str:
     """Return the path of a program on this host, or an empty string."""
-    if "\0" in program or "/" in program[1:] and not program.startswith("/"):
+    if "\0" in program or ("/" in program[1:] and not program.startswith("/")):
         return ""
     return shutil.which(program, path=PATH) or ""
 

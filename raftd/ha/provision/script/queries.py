@@ -36,9 +36,8 @@ def answer(connection: NodeConnection, words: Sequence[str]) -> str:
             return connection.do(node_calls.status()).node
         case ["cluster"]:
             node = connection.do(node_calls.status()).node
-            if identity.is_trial(node):
-                return f"{node} is only the package's trial node: run `raftd join`"
-            return ""
+            problem = f"{node} is only the package's trial node: run `raftd join`"
+            return problem if identity.is_trial(node) else ""
         case ["address", address]:
             return problem_with(address)
         case ["set", unit, *command]:

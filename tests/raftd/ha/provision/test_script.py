@@ -24,6 +24,7 @@ def _sh(script):
     return subprocess.run(["sh"], input=script.encode(), capture_output=True, check=False)
 
 
+@pytest.mark.system
 def test_words_and_files_reach_the_shell_unchanged():
     dice = random.Random(1)
     texts = [_text(dice) for _ in range(300)]
@@ -37,6 +38,7 @@ def test_words_and_files_reach_the_shell_unchanged():
     assert _sh(script.removesuffix("main\n)") + show).stdout == expected
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("step", [97, pytest.param(1, marks=pytest.mark.long)])
 def test_a_truncated_script_does_nothing(step):
     script = writing.script(HostSetup(files=(File("/f", b")\n'\n)"),)))

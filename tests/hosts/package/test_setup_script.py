@@ -1,0 +1,44 @@
+"""`raftd join` and the script of `raftctl setup` restore a reinstalled host."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+_WORKLOADS = r"""
+cd /etc/systemd/system
+printf '[Service]\nExecStart=sleep 1d\n' >app.service
+printf '[Service]\nType=oneshot\nExecStart=touch /run/dumped\n' >dump.service
+printf '[Timer]\nOnCalendar=yearly\n[Install]\nWantedBy=timers.target\n' >dump.timer
+raftctl once --install dump.service --every 1d
+systemctl enable --now dump.timer raftd-reboot.timer raftd-backup@node1.timer
+raftctl units add app --check-command /usr/local/bin/check
+raftctl units add 192.0.2.10/24
+"""
+_CHECK = "cp /bin/true /usr/local/bin/check"
+
+
+@pytest.mark.long
+def test_the_script_restores_a_reinstalled_host(hosts, shared, tmp_path):
+    hosts.form_cluster("--tokens")
+    one = hosts["node1"]
+    one.until("raftctl status | grep 'any one node'")
+    one.sh(_CHECK + _WORKLOADS)
+    script = one.sh("raftctl setup")
+    with hosts.reinstalled("node3", shared, tmp_path / "new.log") as new:
+        one.until("raftctl members remove node3")
+        (token,) = re.findall(r"raftd1_\S+", one.sh("raftctl members add node3 192.0.2.3"))
+        new.run("raftd", "join", text=token)
+        refused = new.run("sh", text=script, check=False)
+        assert (refused.returncode, "/usr/local/bin/check" in refused.stderr) == (6, True)
+        assert "begin_set app" not in new.sh("raftctl setup")
+
+        new.sh(_CHECK)
+        new.run("sh", text=script)
+        assert "Nothing was changed" in new.run("sh", text=script).stdout
+        assert new.sh("raftctl setup") == script
+        new.sh("systemctl is-active raftd-backup@node3.timer")
+        for unit in ("app", "raftd-address@192.0.2.10-24"):
+            new.until(f"raftctl units move {unit} node3")
+        new.sh("systemctl start dump.service && test -e /run/dumped")
