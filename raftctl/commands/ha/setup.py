@@ -29,7 +29,7 @@ raftctl setup -o json | jq -r '.needs[].name'
     examples=_EXAMPLES,
     context_settings={"allow_extra_args": True},
 )
-@click.option("--query", is_flag=True, hidden=True, help="Answer a question of the script.")
+@click.option("--query", is_flag=True, help="Examine this host (used only by the script).")
 @pass_connection
 def setup(connection: CommandConnection, query: bool) -> None:
     """Print this host's whole setup as a shell script.

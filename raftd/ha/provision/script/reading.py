@@ -147,10 +147,10 @@ class _Reader:
         own = OwnFiles(name)
         names = {member.name for member in members}
         units = names | needed_mounts(self._graph, names) | self._storage(name, members)
-        for member in names:
-            units.update(hint for hint in self._graph.hints.get(member, ()) if "@." in hint)
-            if member.endswith(".socket"):  # With Accept=yes, it starts instances of a template.
-                template = member.removesuffix(".socket") + "@.service"
+        for unit in names:
+            units.update(hint for hint in self._graph.hints.get(unit, ()) if "@." in hint)
+            if unit.endswith(".socket"):  # With Accept=yes, it starts instances of a template.
+                template = unit.removesuffix(".socket") + "@.service"
                 units.update([template] if local(f"{UNITS}/{template}").exists() else [])
         elsewhere = (self._members - units) | self._job_units
         collected = UnitFiles(self._graph, self._generated, elsewhere)
