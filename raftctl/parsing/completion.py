@@ -194,7 +194,10 @@ def _locks(connection: CommandConnection, _start: str) -> list[str]:
 
 
 def _jobs(connection: CommandConnection, start: str) -> list[str]:
-    return [key.removeprefix(JOBS) for key in _keys(connection, JOBS + start)]
+    from raftd.ha.jobs import hosts  # noqa: PLC0415
+
+    names = [key.removeprefix(JOBS) for key in _keys(connection, JOBS + start)]
+    return sorted({*names, *hosts.read(connection, start, stale=True)})
 
 
 def _disks(connection: CommandConnection, start: str) -> list[str]:

@@ -19,6 +19,7 @@ import trio
 
 import raftd
 from raftd.api.api import Api
+from raftd.api.auth import installed_jobs
 from raftd.api.auth.publishing import publish_node
 from raftd.api.leases.session_files import SessionFiles
 from raftd.config import config as configuration
@@ -263,6 +264,7 @@ async def _serve(
         nursery.start_soon(
             publish_node, node, api.store, os.environb.get(b"BOOT_ID"), api.endpoints.own_value
         )
+        nursery.start_soon(installed_jobs.register, node.name, api.store)
         nursery.start_soon(manager.report_status, lambda: status_line(node.report()))
         nursery.start_soon(manager.feed_watchdog, lambda: node.is_responsive)
         nursery.start_soon(process.collect_when_quiet)

@@ -131,6 +131,7 @@ CODES = {
     "service-unprotected": Kind(Subject.UNIT, WARNING),
     "service-held": Kind(Subject.UNIT, WARNING, Blocks.INVOLVED_HOSTS),
     "agent-failed": Kind(Subject.UNIT, WARNING),
+    "setup-missing": Kind(Subject.MEMBER, WARNING),
     "service-no-standby": Kind(Subject.UNIT, WARNING, Blocks.INVOLVED_HOSTS),
     "service-local-data": Kind(Subject.UNIT, WARNING, Blocks.INVOLVED_HOSTS),
     "service-manual-failover": Kind(Subject.UNIT, WARNING),

@@ -17,7 +17,7 @@ FLAPS = "raftd/flaps/"
 DISK_USERS = "raftd/disk-users/"
 """See `disks_of`."""
 SETS = "raftd/sets/"
-"""See `needs_of` and `claim_of`."""
+"""See `needs_of`, `claim_of` and `hosts_of`."""
 HOLDS = "raftd/holds/"
 RESUMES = "raftd/resumes/"
 """An administrator has ended a hold of an earlier cluster. The key has a lease, so that no restore
@@ -41,6 +41,8 @@ DISKS = "raftd/disks/"
 REPLICAS = "raftd/replicas/"
 
 JOBS = "raftd/jobs/"
+JOB_HOSTS = "raftd/job-hosts/"
+"""See raftd.workloads.host_records."""
 MUTES = "raftd/mutes/"
 CLIENTS = "raftd/clients/"
 TOKENS = "raftd/etcd/tokens/"
@@ -76,6 +78,11 @@ def needs_of(unit: str) -> str:
 def claim_of(unit: str) -> str:
     """Return the key that records which host has the data of a unit's set."""
     return f"{SETS}{unit}/claim"
+
+
+def hosts_of(unit: str) -> str:
+    """Return the prefix of the keys for the nodes whose hosts should have a unit's set."""
+    return f"{SETS}{unit}/hosts/"
 
 
 def flaps_of(unit: str) -> str:

@@ -10,6 +10,7 @@ import msgspec
 from raftctl.commands.cluster import (
     clients_ca,
     members_keys,
+    members_setup,
     members_units,
 )
 from raftctl.output import change_view
@@ -41,6 +42,8 @@ def run(connection: CommandConnection, request: ChangeRequest, done: str) -> Non
     is_removed = action == "remove" and change.index is not None
     if is_removed and queued:
         members_units.dequeue(connection, name)
+    if action == "replace" and change.index is not None and request.new_name:
+        members_setup.inherit(connection, name, request.new_name)
     advice = {"next_step": members_units.cleanup(name, queued)} if is_removed else {}
     advice |= reminder if change.index or not change.refused else {}
     if connection.json:

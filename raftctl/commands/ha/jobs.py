@@ -18,7 +18,7 @@ from raftctl.parsing.options import Command, pass_connection
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.jobs import drop_in, history
+from raftd.ha.jobs import drop_in, history, hosts
 from raftd.ha.jobs.losses import Losses
 from raftd.workloads import clocks
 from raftd.workloads.jobs import SUCCESS, Run, is_overdue, is_running
@@ -62,7 +62,7 @@ def jobs(
     """Show the status and run history of cluster-wide jobs.
 
     Lists the last run of each job of `raftctl once`, or the recent runs of the job NAME. DUE is the
-    end of the current period.
+    end of the current period. HOSTS lists the members on which the job was set up.
 
     A job is overdue if a scheduled run is half a period late, if it has not run for twice its
     period, or after the time that `raftctl once --overdue` sets. In that case, check its timer and
@@ -81,30 +81,74 @@ def jobs(
         return
     if force:
         raise click.UsageError("Use --force only with --rerun.")
-    runs: list[tuple[str, Run]] = []
     if name is None:
-        for each in history.names(connection):
-            last = history.last_run(connection, each)
-            runs += [] if last is None else [(each, last)]
+        _list_jobs(connection)
     else:
-        name = _job_name(connection, name)
-        runs = [(name, run) for run in history.last_runs(connection, name, count or _DEFAULT_COUNT)]
-        if not runs:
-            message = f'no run of "{name}" is recorded: run `raftctl jobs` to list all jobs'
-            raise Failure(message, ExitCode.NOT_FOUND)
+        _list_runs(connection, _job_name(connection, name), count or _DEFAULT_COUNT)
+
+
+def _list_jobs(connection: CommandConnection) -> None:
+    """Print the last run and the hosts of each job."""
+    stored = {job: history.last_run(connection, job) for job in history.names(connection)}
+    runs = [(job, run) for job, run in stored.items() if run is not None]
     losses = Losses(connection)
-    runs = [*_with_losses(runs, losses)]
+    last_runs = dict(_with_losses(runs, losses))
+    nodes = _member_hosts(connection, losses)
     now_ms = _now_ms(losses)
     printer = connection.printer
-    if connection.json:
-        for job, run in runs:
-            schedule = {"overdue": is_overdue(run, now_ms), "due_ms": run.due_ms}
-            printer.json(_as_json(job, run) | ({} if name else schedule))
-    elif runs:
-        heads, rows = _table(runs, now_ms, is_history=name is not None)
+    rows: list[Row] = []
+    for job in sorted({*last_runs, *nodes}):
+        if run := last_runs.get(job):
+            fields = _as_json(job, run) | {"overdue": is_overdue(run, now_ms), "due_ms": run.due_ms}
+            due = "now" if run.due_ms <= now_ms else formats.moment(run.due_ms)
+            row = [*_row(job, run, now_ms, is_last=True), Cell(due)]
+        else:
+            fields = {"job": job, "overdue": False}
+            row = [Cell(text) for text in (job, "-", "-", "-", "has not run yet", "-")]
+        if connection.json:
+            printer.json(fields | {"hosts": nodes.get(job, [])})
+        else:
+            rows.append([*row, Cell(",".join(nodes.get(job, ["-"])))])
+    if rows:
+        heads = [*_HEADS, Column("DUE"), Column("HOSTS")]
         printer.lines(table.render(heads, rows, printer.columns, printer.paint))
-    else:
+    elif not connection.json:
         printer.lines(["no job has run"])
+
+
+def _list_runs(connection: CommandConnection, job: str, count: int) -> None:
+    """Print the recent runs of one job."""
+    recent = [(job, run) for run in history.last_runs(connection, job, count)]
+    losses = Losses(connection)
+    if not recent:
+        advice = "run `raftctl jobs` to list all jobs"
+        if nodes := _member_hosts(connection, losses).get(job):
+            advice = f"the job is set up on {', '.join(nodes)}, and has not run yet"
+        raise Failure(f'no run of "{job}" is recorded: {advice}', ExitCode.NOT_FOUND)
+    runs = [run for _, run in _with_losses(recent, losses)]
+    printer = connection.printer
+    if connection.json:
+        for run in runs:
+            printer.json(_as_json(job, run))
+        return
+    now_ms = _now_ms(losses)
+    heads = list(_HEADS)
+    rows = [list(_row(job, run, now_ms, is_last=False)) for run in runs]
+    if any(run.is_extra for run in runs):
+        heads.append(Column("KIND"))
+        for row, run in zip(rows, runs, strict=True):
+            row.append(Cell("extra" if run.is_extra else "regular"))
+    printer.lines(table.render(heads, rows, printer.columns, printer.paint))
+
+
+def _member_hosts(connection: CommandConnection, losses: Losses) -> dict[str, list[str]]:
+    """Return the current members that should have each job. Omit the jobs without any."""
+    members = {member.name for member in losses.status.members}
+    nodes = {
+        job: sorted(members.intersection(all_nodes))
+        for job, all_nodes in hosts.read(connection).items()
+    }
+    return {job: names for job, names in nodes.items() if names}
 
 
 def _rerun(
@@ -157,27 +201,6 @@ def _with_losses(runs: list[tuple[str, Run]], losses: Losses) -> Iterator[tuple[
             lost = losses.why(run)
         newer[job] = run
         yield job, run._replace(lost=lost, is_superseded=is_superseded)
-
-
-def _table(
-    runs: list[tuple[str, Run]], now_ms: int, *, is_history: bool
-) -> tuple[list[Column], list[Row]]:
-    """Return the columns and rows for the history of one job, or for the last runs of all jobs."""
-    heads = list(_HEADS)
-    shows_kind = is_history and any(run.is_extra for _, run in runs)
-    if shows_kind:
-        heads.append(Column("KIND"))
-    if not is_history:
-        heads.append(Column("DUE"))
-    rows: list[Row] = []
-    for job, run in runs:
-        row = list(_row(job, run, now_ms, is_last=not is_history))
-        if shows_kind:
-            row.append(Cell("extra" if run.is_extra else "regular"))
-        if not is_history:
-            row.append(Cell("now" if run.due_ms <= now_ms else formats.moment(run.due_ms)))
-        rows.append(row)
-    return heads, rows
 
 
 def _row(job: str, run: Run, now_ms: int, *, is_last: bool) -> Row:

@@ -20,7 +20,7 @@ from raftctl.parsing.options import WrapperCommand, pass_connection
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.jobs import own_service
+from raftd.ha.jobs import hosts, own_service
 from raftd.ha.jobs.claims import Job, Skip, describe_running
 from raftd.ha.systemd.unit import full_name
 from raftd.workloads.jobs import SUCCESS, Run
@@ -93,7 +93,8 @@ class _Once(WrapperCommand):
     "--uninstall",
     metavar="UNIT",
     shell_complete=complete_services,
-    help="Remove the drop-in, so that UNIT runs on every host again, and let its record expire.",
+    help="Remove the drop-in, so that UNIT runs on every host again, and let its record expire."
+    " The cluster then no longer expects the job on this host. For a cron job, give its name.",
 )
 @click.option(
     "--if-installed",
@@ -152,6 +153,8 @@ def once(
             return ExitCode.OK
         run = f"{os.environ.get('INVOCATION_ID', '')}.{secrets.token_hex(8)}"
         skip = job.claim(run, retries=retries, waits=bool(command))
+    with suppress(Failure):  # The next start tries again.
+        hosts.register(connection, name, stale=True)
     if skip is None and command:
         return _run(job, name, run, command)
     if skip is None:

@@ -15,7 +15,7 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
 from raftd.ha.cluster import discovery
-from raftd.ha.jobs import drop_in, own_service
+from raftd.ha.jobs import drop_in, hosts, own_service
 from raftd.ha.jobs.claims import Job
 from raftd.ha.jobs.history import last_run
 from raftd.workloads.keys import JOBS
@@ -47,6 +47,9 @@ def install(connection: CommandConnection, unit: str, job: Settings, *, dry_run:
         warn(f"warning: {need}")
     if changed and not dry_run:
         drop_in.install(unit, command, dry_run=False)
+    if not dry_run:
+        with suppress(Failure):  # The next start of the node or of the job registers it.
+            hosts.register(connection, job.name, stale=False)
     if connection.json:
         result = {"file": str(path), "job": job.name, "changed": changed, "dry_run": dry_run}
         connection.printer.json(result)
@@ -70,12 +73,18 @@ def uninstall(
     """Remove the drop-in of `unit`, let its job's record expire, and print the result."""
     path, changed, name = drop_in.uninstall(unit, dry_run=dry_run)
     missing = f"{path} does not exist: this host starts {unit} without consulting the cluster"
-    if not changed and not may_be_missing:
+    forgotten = _unregister(connection, unit, name, dry_run=dry_run)
+    if not changed and not forgotten and not may_be_missing:
         raise Failure(missing, ExitCode.NOT_FOUND)
-    if name and not dry_run:
-        _retire(connection, name)
+    retired = [name] if name else [job for job, is_shared in forgotten.items() if not is_shared]
+    for job in () if dry_run else retired:
+        _retire(connection, job)
     if connection.json:
-        connection.printer.json({"file": str(path), "changed": changed, "dry_run": dry_run})
+        has_changed = changed or bool(forgotten)
+        connection.printer.json({"file": str(path), "changed": has_changed, "dry_run": dry_run})
+    elif not changed and forgotten:
+        verb = "would forget" if dry_run else "forgot"
+        connection.printer.lines([clean(f"{verb} that this host has {', '.join(forgotten)}")])
     elif not changed:
         connection.printer.lines([missing])
     else:
@@ -83,6 +92,20 @@ def uninstall(
         connection.printer.lines([f"{path}  {state}"])
     if changed:
         _warn_about_timers(unit)
+
+
+def _unregister(
+    connection: CommandConnection, unit: str, job: str | None, *, dry_run: bool
+) -> dict[str, bool]:
+    """Like `hosts.unregister`. Only a missing permission is an error, because the removal of a
+    drop-in needs no quorum."""
+    try:
+        return hosts.unregister(connection, unit, job, dry_run=dry_run)
+    except Failure as failure:
+        if job is None and failure.code == ExitCode.NOT_PERMITTED:
+            raise
+        warn(f"the cluster may still expect {unit} on this host: {failure}. Repeat this command")
+        return {}
 
 
 def _warn_about_timers(unit: str) -> None:

@@ -22,8 +22,9 @@ def forget(connection: CommandConnection, unit: str) -> None:
 
     Use this command so that a retired UNIT is no longer reported as down. First disable and stop
     raftd-elect@UNIT on all hosts. The command deletes the service's record (see `raftctl units
-    record`), its last move and its preferred hosts. On the last host, `raftctl units remove` does
-    this automatically, but keeps the record for local data, or while a member does not respond.
+    record`), its last move, its hosts and its preferred hosts. On the last host, `raftctl units
+    remove` does this automatically, but keeps the record for local data, or while a member does not
+    respond.
 
     The exit status is 6 if UNIT has an agent. If an agent starts or a record changes while the
     command runs, it deletes nothing and exits with status 8.

@@ -11,11 +11,12 @@ from raftctl.commands.ha.units_report import report
 from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing.completion import complete_units
 from raftctl.parsing.options import Command, pass_connection
-from raftd.ha.cluster import survey
+from raftd.ha.cluster import set_hosts, survey
 from raftd.ha.provision import adding, own_files
 from raftd.ha.provision.existing import local_unit
 from raftd.ha.provision.plan import agent_unit
-from raftd.ha.provision.removing import Removal, cluster_status
+from raftd.ha.provision.removing import Removal, cluster_status, forget_host
+from raftd.reports import ClusterStatus
 
 _EXAMPLES = """
 raftctl units remove 192.0.2.10
@@ -31,8 +32,8 @@ def remove(connection: CommandConnection, unit: str, dry_run: bool) -> None:
     """Remove a service or a floating address from this host.
 
     Run this command as root. It stops UNIT on this host, disables its agent, and deletes the files
-    of `raftctl units add` unless you have edited them. It never starts or enables the service. It
-    is not an error if UNIT is not set up on this host.
+    of `raftctl units add` unless you have edited them. It never starts or enables the service. If
+    UNIT is not set up on this host, it only ends the warning that the host lacks UNIT.
 
     A floating address first moves to a standby. Remove a service from its standbys first, or move
     it away with `raftctl units move`. The last host also deletes the cluster's records of UNIT.
@@ -47,7 +48,7 @@ def remove(connection: CommandConnection, unit: str, dry_run: bool) -> None:
     status = cluster_status(connection)
     with own_files.locked():
         if (name := local_unit(unit)) is None:
-            report(connection, found, [("Unchanged", f"{unit} is not set up on this host")], "")
+            _remove_absent(connection, status, found)
             return
         removal = Removal(
             connection, status, name, adding.current_graph(name, may_reload=not dry_run)
@@ -94,3 +95,20 @@ def remove(connection: CommandConnection, unit: str, dry_run: bool) -> None:
     hosts = "; ".join(f"{each.node}: {each.state}" for each in queue)
     nobody = "no hosts" if removal.is_member else "unknown, because this node was removed"
     report(connection, found, [("Remaining", hosts or nobody)], step)
+
+
+def _remove_absent(
+    connection: CommandConnection, status: ClusterStatus, found: dict[str, Any]
+) -> None:
+    """Remove a unit that is not set up on this host, which the cluster may still expect here."""
+    unit = found["unit"]
+    name = None if status.removed else set_hosts.unit_named(connection, unit, status.node)
+    if name is None:
+        report(connection, found, [("Unchanged", f"{unit} is not set up on this host")], "")
+        return
+    if not found["dry_run"]:
+        forget_host(connection, status, name)
+    remaining = [candidate.node for candidate in survey.units(connection).get(name, [])]
+    found = found | {"unit": name, "changed": True, "remaining": remaining}
+    label = "Would forget" if found["dry_run"] else "Forgot"
+    report(connection, found, [(label, f"that {status.node} should have {name}")], "")

@@ -8,4 +8,6 @@ raftd.workloads evaluates them. `rules` turns the results into findings, with th
     service_setup       faults in a service's configuration and network
     disks, disk_users   replicated disks, and the services that use them
     jobs                failed, lost and overdue jobs
+
+`missing_setup` compares the records with what the members have found on their hosts.
 """

@@ -10,7 +10,7 @@ import trio
 
 from raftd.api.auth import bundle
 from raftd.api.base.access import MONITOR, Action, Caller, check
-from raftd.api.diagnosis import rules
+from raftd.api.diagnosis import missing_setup, rules
 from raftd.api.diagnosis.reading import WorkloadReader, Workloads
 from raftd.api.diagnosis.service_facts import agreed_ms
 from raftd.api.kv.endpoints import Endpoints
@@ -46,7 +46,7 @@ class ClusterHealth:
         read: list[Workloads | Finding] = []
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._read, caller, timeout, read)
-            status = await self._node.status(timeout=timeout)
+            status, inventories = await self._node.status_view.with_inventories(timeout=timeout)
         (workloads,) = read
         if not status.writable or any(listed.code == "not-ready" for listed in status.findings):
             return status  # what this node has stored may be long out of date
@@ -56,6 +56,7 @@ class ClusterHealth:
             return status
         else:
             findings = [*status.findings, *rules.findings(workloads, status, self.now_ms())]
+            findings += missing_setup.findings(workloads, inventories)
             findings = list(rules.mark_muted(findings, workloads, agreed_ms(status, self.now_ms())))
         return msgspec.structs.replace(status, findings=ordered(findings, status.node))
 

@@ -15,9 +15,10 @@ from raftd.api.kv.store import Store
 from raftd.api.leases.locks import Locks
 from raftd.errors import CallFailed
 from raftd.state_machine.kv.queries import Event, Item
-from raftd.workloads import agents, jobs, keys, mutes, reboots, services
+from raftd.workloads import agents, host_records, jobs, keys, mutes, reboots, services
 from raftd.workloads.condition import Service
 from raftd.workloads.disks import Disk, decode_all
+from raftd.workloads.host_records import JobHost
 from raftd.workloads.jobs import SUCCESS, Run
 from raftd.workloads.reboots import Turn
 from raftd.workloads.services import Candidate, Move
@@ -51,6 +52,8 @@ class Workloads(NamedTuple):
     """The boot ID of each node's host when local data last blocked its automatic reboot."""
     not_exported: Sequence[str] = ()
     """The members whose CA the last exported bundle lacks."""
+    job_hosts: Mapping[str, Mapping[str, JobHost]] = {}
+    """The nodes whose hosts should have each job."""
 
 
 class WorkloadReader:
@@ -73,7 +76,8 @@ class WorkloadReader:
         self._boots, records, muted = await self._below_each(keys.BOOTS, keys.DISKS, keys.MUTES)
         moves = await self._below(keys.SERVICES)
         units = await self._units(moves, failovers=failovers)
-        runs = await self._jobs()
+        job_keys, host_keys = await self._below_each(keys.JOBS, keys.JOB_HOSTS)
+        runs = await self._jobs(job_keys)
         turn = await self._turn()
         disks: dict[str, Disk] = {}
         users: set[str] = set()
@@ -83,6 +87,7 @@ class WorkloadReader:
             users = set(await self._below(keys.DISK_USERS))
         accepted = mutes.decode_all(_texts(muted))
         workloads = Workloads(units, runs, self._boots, turn, self._damaged, disks, users, accepted)
+        workloads = workloads._replace(job_hosts=host_records.job_hosts(host_keys, job_keys))
         if not units:
             return workloads
         # The claims are read last, as in `set_records.load`.
@@ -149,9 +154,9 @@ class WorkloadReader:
         prefix = f"{keys.AGENTS}{unit}/".encode()
         return [each.node for each in self._reports if each.value and each.key.startswith(prefix)]
 
-    async def _jobs(self) -> dict[str, Run]:
+    async def _jobs(self, items: Mapping[str, Item]) -> dict[str, Run]:
         found = {}
-        for name, item in (await self._below(keys.JOBS)).items():
+        for name, item in items.items():
             try:
                 found[name] = jobs.read(item.value, "", 0, item.modified)
                 if found[name].result != SUCCESS:  # only the history has its node and time

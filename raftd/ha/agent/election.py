@@ -274,6 +274,7 @@ class Election:
                 agent.preflight.poll()
                 is_broken = is_broken or bool(agent.preflight.failure)
             agent.report()
+            agent.recorded.register()
             failback.poll(place, is_broken=is_broken)
         self._tenure.feed()
         is_urgent = agent.standby_check is not None or agent.notifications.is_busy or not is_standby

@@ -6,6 +6,8 @@ replicated disks (raftd.workloads.disk_users). A holder uses them in this order:
 1. `confirm` reads them with the lock, and commits the claim before anything starts.
 2. `update` records changes while the set runs.
 3. `release` clears the claim's hazards after the set has stopped, and before the lock is released.
+
+Every agent also records that its host has the set (raftd.workloads.host_records).
 """
 
 from __future__ import annotations
@@ -49,6 +51,10 @@ class RecordedSet:
         """This host had the lock at the last `poll` that was due."""
         self._write_at = 0.0
         """`update` does not retry a failed write before this time."""
+        self._registered_lease = 0
+        """The lease with which `register` has succeeded."""
+        self._register_at = 0.0
+        """`register` does not retry before this time."""
 
     # ---- what the records mean for this host, as of the last read
 
@@ -188,6 +194,7 @@ class RecordedSet:
         if self._revision < 0 or self._host.now() < self._write_at:
             return
         if self._running_record() == self.record:
+            self.register()
             return
         self._write_at = self._host.now() + VETOED_POLL_S
         with suppress(CallFailed):
@@ -195,6 +202,21 @@ class RecordedSet:
             record = self._running_record()
             lock_lease = self._tenure.hold or self._tenure.lease
             self._write(record, record.changes(self.record), lock_lease)
+
+    def register(self) -> None:
+        """Record that this host has the set, unless that is known. No start waits for this."""
+        lease = self._tenure.lease
+        if lease == self._registered_lease or self._host.now() < self._register_at:
+            return
+        self._register_at = self._host.now() + POLL_S
+        queue = self._queue
+        with suppress(CallFailed):
+            node, _ = queue.identity()
+            key = keys.hosts_of(queue.unit) + node
+            # A delayed write must not follow the removal of the set from this host.
+            has_agent = is_queued(queue.unit, lease)
+            if queue.get(key) is not None or queue.write(Put(key, ""), only_if=[has_agent]):
+                self._registered_lease = lease
 
     def _running_record(self) -> SetRecord:
         tenure = self._tenure
@@ -210,12 +232,15 @@ class RecordedSet:
             self._host.debug("released the claim", "claim")
 
     def drop(self) -> None:
-        """Delete the unit's history, and a record that protects nothing, if the queue is empty.
-        Raises CallFailed.
+        """Record that this host no longer has the set. If the queue is empty, also delete the
+        unit's history, its other hosts, and a record that protects nothing. Raises CallFailed.
 
         Any other record stays for the hosts whose agents are only absent."""
         self.read()
         record = self.record
+        hosts = keys.hosts_of(record.unit)
+        if self._queue.get(hosts + self._claimant.node) is not None:
+            self._queue.write(Delete(hosts + self._claimant.node))
         if record.protects_data and record.is_claim_unknown:
             return  # Without the history, the outdated claim would be valid again.
         if not (record.protects_data or record.needs.accepted or self._queue.candidates()):
@@ -223,6 +248,9 @@ class RecordedSet:
             deletes = [Delete(keys.needs_of(unit)), Delete(keys.claim_of(unit))]
             self._queue.write(*deletes, only_if=self._unchanged())
         self._queue.drop_record()
+        if self._queue.keys(hosts) and not self._queue.candidates():
+            has_no_agent = Compare(keys.UNITS + record.unit, held=0)
+            self._queue.write(Delete(hosts, prefix=True), only_if=[has_no_agent])
 
     def _write(self, record: SetRecord, values: dict[str, str], lock_lease: int = 0) -> bool:
         """Write the values of a new record, unless the record has changed or `lock_lease` has left

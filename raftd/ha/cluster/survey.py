@@ -26,6 +26,7 @@ from raftd.workloads.keys import (
     SERVICES,
     SETS,
     UNITS,
+    hosts_of,
     place_of,
     report_of,
 )
@@ -172,7 +173,7 @@ def forget(connection: NodeConnection, name: str, *, keeps_needs: bool = False) 
     Failure, with the status COMPARE_FAILED if an agent has appeared or a record has changed.
 
     With `keeps_needs`, the set's needs and claim stay, for hosts whose agents are only absent."""
-    records = {} if keeps_needs else revisions(connection, f"{SETS}{name}/")
+    records = revisions(connection, hosts_of(name) if keeps_needs else f"{SETS}{name}/")
     for prefix in (SERVICES, HOLDERS, PREFERENCES, MOVES):
         key = prefix + name
         if modified := revisions(connection, key).get(key):

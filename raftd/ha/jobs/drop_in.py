@@ -7,7 +7,6 @@ than 0 and NOT_DUE into 255, which makes the service fail.
 
 from __future__ import annotations
 
-import re
 import shlex
 from collections.abc import Sequence
 from contextlib import suppress
@@ -21,6 +20,7 @@ from raftd.ha.base.plain_files import text_of
 from raftd.ha.base.programs import RELOAD_S
 from raftd.ha.systemd import properties
 from raftd.ha.systemd.unit import check_loaded
+from raftd.workloads.host_records import job_in
 
 _PATH = "/etc/systemd/system/{}.d/raftd-once.conf"
 _TEXT = """\
@@ -59,8 +59,11 @@ def install(unit: str, words: Sequence[str], *, dry_run: bool) -> DropInEdit:
     if dry_run:
         return DropInEdit(path, changed=True)
     try:
-        path.parent.mkdir(parents=True, exist_ok=True)
+        if not path.parent.is_dir():
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.parent.chmod(0o755)
         path.write_text(text)
+        path.chmod(0o644)  # The node reports a host that lacks the file.
     except OSError as error:
         raise _cannot("write", path, error) from None
     programs.run("systemctl", "daemon-reload", timeout_s=RELOAD_S)
@@ -94,25 +97,20 @@ def uninstall(unit: str, *, dry_run: bool) -> DropInEdit:
         with suppress(OSError):  # the directory contains other files
             path.parent.rmdir()
         programs.run("systemctl", "daemon-reload", timeout_s=RELOAD_S)
-    return DropInEdit(path, changed=True, job=_job_in(text))
+    return DropInEdit(path, changed=True, job=job_in(text))
 
 
 def units_of(job: str) -> list[str]:
     """Return the services on this host whose drop-in names the job."""
     pattern = Path(_PATH.format("*"))
     paths = pattern.parent.parent.glob(f"*.d/{pattern.name}")
-    folders = [path.parent.name for path in paths if _job_in(text_of(str(path))) == job]
+    folders = [path.parent.name for path in paths if job_in(text_of(str(path))) == job]
     return sorted(folder.removesuffix(".d") for folder in folders)
 
 
 def job_of(unit: str) -> str | None:
     """Return the job that the service's drop-in names, or None if it has no drop-in."""
-    return _job_in(text_of(_PATH.format(unit)))
-
-
-def _job_in(text: str) -> str | None:
-    job = re.search(r" once ([\w:.@-]+) --every ", text)
-    return job[1] if job else None
+    return job_in(text_of(_PATH.format(unit)))
 
 
 def _cannot(do: str, path: Path, error: OSError) -> Failure:

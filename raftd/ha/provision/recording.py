@@ -68,7 +68,7 @@ class Recording:
         """Return the records of the other sets, if this set has a disk to compare with them."""
         if not any(self.safety.setup.mounts.values()):
             return []
-        units = {key.rpartition("/")[0] for key in below(self._connection, keys.SETS)}
+        units = {key.partition("/")[0] for key in below(self._connection, keys.SETS)}
         return [records.read(self._connection, unit) for unit in sorted(units - {self._plan.unit})]
 
     def save_accepted(self) -> None:

@@ -9,7 +9,7 @@ from shlex import quote
 from raftd.client.values import Compare, Put
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
-from raftd.ha.cluster import conditional, node_calls, survey
+from raftd.ha.cluster import conditional, node_calls, set_hosts, survey
 from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.survey import Survey
@@ -45,6 +45,17 @@ def cluster_status(connection: NodeConnection) -> ClusterStatus:
                     return status
         raise
     return connection.do(node_calls.status())
+
+
+def forget_host(connection: NodeConnection, status: ClusterStatus, name: str) -> None:
+    """Record that this host, on which nothing of the set is left, should no longer have it. If it
+    was the set's last member, also delete the cluster's records of the set. Raises Failure."""
+    others = set_hosts.read(connection).get(name, set()) - {status.node}
+    set_hosts.delete(connection, name, status.node)
+    if not any(map(status.member, others)) and name not in survey.units(connection):
+        is_complete = all(member.reachable for member in status.members)
+        keeps_needs = not is_complete or bool(survey.pinned_data(connection, name))
+        survey.forget(connection, name, keeps_needs=keeps_needs)
 
 
 class Removal:
@@ -228,6 +239,7 @@ class Removal:
             with suppress(Failure):  # systemd has already unloaded the units that did not fail.
                 systemctl("reset-failed", "--", agent, *filter(ip_of, self._members))
             if self.is_member:
+                set_hosts.delete(self._connection, name, self._node)
                 self._forget_if_last()
 
     def _saved_members(self) -> list[SetUnit]:

@@ -6,6 +6,7 @@ import msgspec
 
 from raftd.findings import Finding
 from raftd.state_machine.state_hash import Tables
+from raftd.workloads.host_records import Inventory
 
 
 class PeerReport(msgspec.Struct, frozen=True):
@@ -35,6 +36,8 @@ class Vitals(msgspec.Struct, frozen=True):
     """On a leader, the size of the first committed entry that each follower lacks."""
     data_bytes: int | None = None
     """The size of the log, the snapshots and the state, if known."""
+    inventory: Inventory | None = None
+    """The sets and jobs of this node's host, if known. 0.7.0 lacks this field."""
 
 
 class NodeReport(msgspec.Struct, frozen=True):

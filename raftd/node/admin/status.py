@@ -33,6 +33,7 @@ from raftd.scheduler.future import Future
 from raftd.state_machine import features
 from raftd.state_machine.state_hash import context_of
 from raftd.wire.client_messages import ReportRequest, ReportResponse
+from raftd.workloads.host_records import Inventory
 
 _LOST = (
     "it has lost acknowledged entries, for example by running on an old copy of its data directory:"
@@ -198,6 +199,13 @@ class StatusReporter:
 
     async def cluster(self, *, timeout: float) -> ClusterStatus:
         """Poll all other members, for at most `timeout` seconds, and combine their reports."""
+        status, _ = await self.with_inventories(timeout=timeout)
+        return status
+
+    async def with_inventories(
+        self, *, timeout: float
+    ) -> tuple[ClusterStatus, dict[str, Inventory]]:
+        """Like `cluster`, and also return the inventory of each member that has reported one."""
         state = self._state
         asked_ms = self._now_ms()
         deadline = trio.current_time() + timeout
@@ -225,7 +233,12 @@ class StatusReporter:
             refusing=self._peers.refused_by,
             broken_links=spares.broken_links if spares is not None else (),
         )
-        return msgspec.structs.replace(status, findings=cluster.findings(facts))
+        inventories = {
+            name: vitals.inventory
+            for name, vitals in sorted(facts.vitals.items())
+            if vitals.inventory is not None and state.configuration.has(name)
+        }
+        return msgspec.structs.replace(status, findings=cluster.findings(facts)), inventories
 
     async def poll_spares(self, names: Iterable[str], timeout: float) -> SpareVoters | None:
         """Poll these members to find the spare voters. Return None if no leader responds."""

@@ -8,8 +8,9 @@ from raftd.findings import Fact
 from raftd.free_space import lacks_inodes
 from raftd.node.admin.log_view import LogView
 from raftd.node.core import Core
-from raftd.node.diagnosis import host, units
+from raftd.node.diagnosis import host, inventory, units
 from raftd.node.diagnosis.lags import LagCheck, Lags
+from raftd.workloads.host_records import Inventory
 
 DISK_TIMEOUT_S = 0.1
 """The longest time that a status request waits for a disk."""
@@ -24,6 +25,7 @@ class DiskChecks:
         self.lags = Lags([], [], {})
         self.space_command = host.show_space(core.disk.path)
         """The command that shows what the disk lacks if it is full."""
+        self.inventory: Inventory | None = None
         self._of_host: list[Fact] = []
         self._of_backups: list[Fact] = []
         self._one_thread = trio.CapacityLimiter(1)
@@ -50,8 +52,9 @@ class DiskChecks:
         done.set()
 
     def _check_host(self, used_bytes: int) -> list[Fact]:
-        """Check the free disk space and raftd's systemd units. This runs in a thread."""
+        """Check the free disk space, raftd's systemd units and the jobs. This runs in a thread."""
         core = self._core
+        self.inventory = inventory.read(self._name)
         show = host.show_inodes if lacks_inodes(core.disk.path) else host.show_space
         self.space_command = show(core.disk.path)
         return host.space(core.disk.path, used_bytes) + units.examine(self._name, core.wall_clock())

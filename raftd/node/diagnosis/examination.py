@@ -78,6 +78,7 @@ class Examination:
             limits={name: str(value) for name, value in core.settings.shared.items()},
             by_clock=tuple(lags.by_clock),
             next_entry_bytes=lags.next_entry_bytes,
+            inventory=self._disk_checks.inventory,
         )
 
     def _troubles(self) -> dict[str, str]:

@@ -22,7 +22,7 @@ import msgspec
 from raftd.findings import Fact, Finding, by_host
 
 ROOT = Path("/")
-_AGENT = "raftd-elect@"
+AGENT = "raftd-elect@"
 _REFUSALS = {"2", "5", "6", "7"}
 """With these exit statuses, the agent's status text is the reason."""
 _CRASH_S = 30.0
@@ -60,7 +60,7 @@ def _with_hosts(failures: list[Finding]) -> Finding:
 
 def _failed_agents(now: float) -> Iterator[Fact]:
     """Yield a fact for each failed agent. The cause has no hosts yet; `merged` adds them."""
-    failed = sorted(ROOT.glob(f"run/raftd-elect/{_AGENT}*.service.failed"))
+    failed = sorted(ROOT.glob(f"run/raftd-elect/{AGENT}*.service.failed"))
     enabled = _enabled_agents() if failed else set()
     for file in failed:
         if (agent := file.stem) not in enabled:
@@ -73,17 +73,21 @@ def _failed_agents(now: float) -> Iterator[Fact]:
         if invocation(agent) and not crashes:
             continue
         reason = text if text and status in _REFUSALS else f"exited with status {status}"
-        unit = agent.removeprefix(_AGENT).removesuffix(".service")
-        unit += "" if unit.endswith((".service", ".target")) else ".service"
         command = f"systemctl status {quote(agent)}"
-        yield Fact("agent-failed", reason[:_LONGEST], command, subject=unit)
+        yield Fact("agent-failed", reason[:_LONGEST], command, subject=elected_by(agent))
+
+
+def elected_by(agent: str) -> str:
+    """Return the unit that an instance of raftd-elect@ elects."""
+    unit = agent.removeprefix(AGENT).removesuffix(".service")
+    return unit if unit.endswith((".service", ".target")) else f"{unit}.service"
 
 
 def _enabled_agents() -> set[str]:
     patterns = (
         f"{top}/systemd/system/*.{kind}" for top in ("etc", "run") for kind in ("wants", "requires")
     )
-    return {link.name for each in patterns for link in ROOT.glob(f"{each}/{_AGENT}*")}
+    return {link.name for each in patterns for link in ROOT.glob(f"{each}/{AGENT}*")}
 
 
 def _outdated() -> Iterator[Fact]:

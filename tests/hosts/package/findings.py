@@ -20,6 +20,7 @@ SETUP_CODES = frozenset(
         "link-blocked",
         "next-start-fails",
         "service-local-data",
+        "setup-missing",
         "unit-not-enabled",
     }
 )

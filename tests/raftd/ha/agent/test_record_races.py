@@ -125,3 +125,12 @@ def test_the_last_agent_keeps_the_evidence_that_a_claim_is_unknown(queue):
     recorded.drop()
     recorded.read()
     assert (queue.text(LAST_HOLDER), recorded.record.is_claim_unknown) == ("node2", True)
+
+
+def test_an_agent_that_has_left_the_queue_does_not_register_its_host(queue):
+    recorded, lease = recorded_set(queue)
+    queue.races.append(lambda: queue.revoke(lease))
+    recorded.register()
+    assert queue.keys(keys.hosts_of(UNIT)) == []
+    recorded_set(queue)[0].register()
+    assert queue.keys(keys.hosts_of(UNIT)) == [f"{keys.hosts_of(UNIT)}node1"]

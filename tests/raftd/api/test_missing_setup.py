@@ -1,0 +1,122 @@
+"""`setup-missing` lists exactly the workloads that a current member should have, and lacks."""
+
+import random
+
+import pytest
+
+from raftctl.commands.cluster import members_setup
+from raftd.api.diagnosis import missing_setup
+from raftd.api.diagnosis.reading import Workloads
+from raftd.ha.cluster import set_hosts
+from raftd.ha.cluster.connection import NodeConnection
+from raftd.ha.jobs import drop_in, hosts
+from raftd.workloads import keys
+from raftd.workloads.condition import Service
+from raftd.workloads.host_records import Inventory, JobHost
+from tests.support import canned
+from tests.support.key_store import KeyStore
+
+UNIT = "app.service"
+JOB = "the job dump"
+
+
+class Cluster(NodeConnection):
+    """The store, and the workloads on the host of each member. Commands run on `store.node`."""
+
+    def __init__(self):
+        super().__init__()
+        self.store = KeyStore()
+        self.has = {"node1": set(), "node2": set(), "node3": set()}
+        self.store.answers["GetVersion"] = lambda _: canned.version(node=self.store.node)
+        self.store.answers["GetStatus"] = lambda _: {
+            "status": canned.healthy() | {"members": [canned.member(name) for name in self.has]}
+        }
+
+    def do(self, call):
+        return self.store.do(call)
+
+    def reported(self):
+        inventories = {
+            node: Inventory(
+                sets=(UNIT,) if UNIT in has else (),
+                services={"dump.service": "dump"} if JOB in has else {},
+            )
+            for node, has in self.has.items()
+        }
+        workloads = Workloads({UNIT: Service([], {})}, {}, {}, None, [], {}, set(), {})._replace(
+            set_keys=self.store.values(keys.SETS), job_hosts=hosts.read(self)
+        )
+        findings = missing_setup.findings(workloads, inventories)
+        return {(f.subject, name) for f in findings for name in (UNIT, JOB) if name in f.cause}
+
+
+def set_up(cluster, node, workload):
+    cluster.has[node].add(workload)
+    if workload == UNIT:
+        cluster.store.set(keys.hosts_of(UNIT) + node, "")
+    else:
+        hosts.register(cluster, "dump", stale=False)
+
+
+def remove(cluster, node, workload):
+    cluster.has[node].discard(workload)
+    if workload == UNIT:
+        set_hosts.delete(cluster, UNIT, node)
+    else:
+        hosts.unregister(cluster, "dump.service", None, dry_run=False)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_the_finding_follows_any_sequence_of_changes(seed, monkeypatch, tmp_path):
+    rng = random.Random(seed)
+    cluster = Cluster()
+    has = cluster.has
+    monkeypatch.setattr(hosts, "ROOT", tmp_path)
+    monkeypatch.setattr(
+        drop_in, "units_of", lambda _: ["dump.service"] * (JOB in has[cluster.store.node])
+    )
+    expected = set()
+    for _ in range(60):
+        node = cluster.store.node = rng.choice(sorted(has))
+        workload = rng.choice([UNIT, JOB])
+        absent = [f"node{number}" for number in range(1, 7) if f"node{number}" not in has]
+        action = rng.choice(["set up", "set up", "remove", "reinstall", "leave", "join", "replace"])
+        if action == "set up":
+            set_up(cluster, node, workload)
+            expected.add((node, workload))
+        elif action == "remove" and (node, workload) in expected:
+            remove(cluster, node, workload)
+            expected.remove((node, workload))
+            if workload == JOB and not any((member, JOB) in expected for member in has):
+                expected = {pair for pair in expected if pair[1] != JOB}  # The job is retired.
+        elif action == "reinstall":
+            has[node].clear()
+        elif action == "leave" and len(has) > 1:
+            del has[node]
+        elif action == "join" and absent:
+            has[rng.choice(absent)] = set()
+        elif action == "replace" and absent:
+            new = rng.choice(absent)
+            members_setup.inherit(cluster, node, new)
+            expected |= {(new, name) for host, name in expected if host == node}
+            del has[node]
+            has[new] = set()
+        lacking = {(host, name) for host, name in expected if host in has and name not in has[host]}
+        assert cluster.reported() == lacking
+
+
+def test_deleting_the_record_of_a_cron_job_retires_its_hosts(monkeypatch, tmp_path):
+    monkeypatch.setattr(hosts, "ROOT", tmp_path)
+    cluster = Cluster()
+    store = cluster.store
+    store.set(f"{keys.JOBS}report", "{}")
+    hosts.register(cluster, "report", stale=True)
+    revision = store.revision
+    hosts.register(cluster, "report", stale=True)
+    assert (hosts.read(cluster), store.revision) == ({"report": {"node1": JobHost()}}, revision)
+    store.set(f"{keys.JOBS}report", None)
+    assert hosts.read(cluster) == {}
+    store.set(f"{keys.JOBS}report", "{}")
+    store.node = "node2"
+    hosts.register(cluster, "report", stale=True)
+    assert list(store.values(keys.JOB_HOSTS)) == [f"{keys.JOB_HOSTS}report/node2"]
