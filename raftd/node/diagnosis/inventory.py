@@ -43,7 +43,7 @@ def installed_jobs(name: str) -> dict[str, str]:
         drop_ins = _drop_ins()
     except OSError:
         return {}
-    services = {}
+    services: dict[str, str] = {}
     for service, text in drop_ins.items():
         is_own = "--socket=" not in text and set(re.findall(r"--node=(\S+)", text)) <= {name}
         if is_own and (job := job_in(text)):
