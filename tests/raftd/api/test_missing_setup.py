@@ -3,16 +3,24 @@
 import random
 
 import pytest
+import trio
 
 from raftctl.commands.cluster import members_setup
+from raftd.api.auth import installed_jobs
+from raftd.api.base.access import DAEMON
 from raftd.api.diagnosis import missing_setup
 from raftd.api.diagnosis.reading import Workloads
+from raftd.api.kv.store import Store
 from raftd.ha.cluster import set_hosts
 from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.jobs import drop_in, hosts
+from raftd.node.diagnosis import units
 from raftd.workloads import keys
 from raftd.workloads.condition import Service
 from raftd.workloads.host_records import Inventory, JobHost
+from tests.raftd.api.findings import causes
+from tests.raftd.api.leasing import CALM
+from tests.raftd.node.cluster import running
 from tests.support import canned
 from tests.support.key_store import KeyStore
 
@@ -120,3 +128,29 @@ def test_deleting_the_record_of_a_cron_job_retires_its_hosts(monkeypatch, tmp_pa
     store.node = "node2"
     hosts.register(cluster, "report", stale=True)
     assert list(store.values(keys.JOB_HOSTS)) == [f"{keys.JOB_HOSTS}report/node2"]
+
+
+@pytest.mark.system
+async def test_the_status_follows_the_files_of_a_host(autojump_clock, tmp_path, monkeypatch):
+    root = tmp_path / "host"
+    monkeypatch.setattr(units, "ROOT", root)
+    agent = root / "etc/systemd/system/raftd.target.wants/raftd-elect@app.service"
+    job = root / "etc/systemd/system/dump.service.d/raftd-once.conf"
+    for directory in (agent.parent, job.parent, root / "run/systemd/units"):
+        directory.mkdir(parents=True)
+    agent.touch()
+    job.write_text("ExecStopPost=-+/usr/bin/raftctl once dump --every 1d --ended")
+    async with running(tmp_path, raft=CALM) as cluster:
+        leader = await cluster.leader()
+        host, _ = await cluster.followers()
+        (root / f"run/systemd/units/invocation:raftd@{host.name}.service").symlink_to("id")
+        store = Store(leader.node)
+        for key in (keys.SERVICES + UNIT, keys.hosts_of(UNIT) + host.name):
+            await store.put(key.encode(), b"", caller=DAEMON, timeout=5)
+        with trio.fail_after(60):
+            await installed_jobs.register(host.name, store)
+        assert await causes(leader, "setup-missing") == ""
+        agent.unlink()
+        job.unlink()
+        await causes(leader, "setup-missing")  # A slow examination ends after its status.
+        assert f"{UNIT}, {JOB}." in await causes(leader, "setup-missing")
