@@ -6,6 +6,8 @@ This package does no IO, reads no clock, and needs no library except msgspec.
     stored_json     decodes their values
     status          the status that a host publishes in the queue for a unit's lock
     services        that queue, the rule that chooses the holder, and the records of holds and moves
+    run_notes       the starts and stops of a set that the record of its last move does not show
+    drain_notes     why a node is drained
     agents          the report that each agent publishes about its set
     fact_codes      the warnings in that report, their findings, and whether they can be muted
     plain_warnings  the same warnings in the form that raftd 0.7 reads and writes

@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import click
 
-from raftctl.commands.ha import drain_strict, drain_targets
+from raftctl.commands.ha import drain_note, drain_strict, drain_targets
 from raftctl.commands.ha.eviction import HELD, NO_STANDBY, Eviction
 from raftctl.diagnosis.contact import Contact
 from raftctl.diagnosis.switchover_warnings import SwitchoverWarnings
@@ -23,6 +23,7 @@ from raftd.ha.cluster import node_calls, survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.survey import Survey
 from raftd.ha.reboot import turns
+from raftd.workloads.drain_notes import MAX_REASON, DrainNote
 from raftd.workloads.keys import DRAIN_REQUESTED, DRAINED
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import QueueStatus
@@ -31,6 +32,7 @@ _EXAMPLES = """
 raftctl drain           the local node, for example before an upgrade
 raftctl drain node2     another node
 raftctl drain --strict  fail unless it is safe to power the host off
+raftctl drain --reason "disk swap"
 """
 
 
@@ -42,8 +44,16 @@ raftctl drain --strict  fail unless it is safe to power the host off
     is_flag=True,
     help="Fail unless the node's services run on other hosts and the node is safe to stop.",
 )
+@click.option(
+    "--reason",
+    default="",
+    metavar="TEXT",
+    help="Record why the node is drained, for `raftctl status` and `raftctl events`.",
+)
 @pass_connection
-def drain(connection: CommandConnection, name: str | None, force: bool, strict: bool) -> None:
+def drain(
+    connection: CommandConnection, name: str | None, force: bool, strict: bool, reason: str
+) -> None:
     """Move leadership and services off a node for maintenance.
 
     NAME defaults to the local node. If the node is the leader, it transfers leadership. Its elected
@@ -52,7 +62,7 @@ def drain(connection: CommandConnection, name: str | None, force: bool, strict: 
 
     The node stays drained, even across restarts, until you run `raftctl undrain`. A drained node
     still votes and replicates all data, but it becomes the leader or runs a service only if no
-    other node can. `raftctl status` shows it as drained.
+    other node can. `raftctl status` shows it as drained, and who drained it.
 
     By default, the command succeeds even if a service cannot move. With --strict, the exit status
     is 6 if a service stays on the node, if it does not run or fails its health check on its new
@@ -68,7 +78,10 @@ def drain(connection: CommandConnection, name: str | None, force: bool, strict: 
     services, which makes the node's host stop them. It refuses, with exit status 6, if one of these
     services has a shared disk or an unprotected container, but no fencing.
     """
-    run_drain(connection, name, force=force, strict=strict)
+    if len(reason) > MAX_REASON:
+        message = f"it has {len(reason)} characters: shorten it to at most {MAX_REASON}"
+        raise click.BadParameter(message, param_hint="--reason")
+    run_drain(connection, name, force=force, strict=strict, reason=reason.strip())
 
 
 def run_drain(
@@ -78,6 +91,7 @@ def run_drain(
     force: bool = False,
     strict: bool = False,
     for_reboot: bool = False,
+    reason: str = "",
 ) -> None:
     """Drain a node and print the result. Only a drain `for_reboot` ends with the reboot's turn."""
     before: dict[str, list[Candidate]] = {}
@@ -88,11 +102,13 @@ def run_drain(
     route = drain_targets.choose(connection, name, before, warnings)
     if strict:
         drain_strict.refuse_outages(connection, route)
+    note = DrainNote(began=drain_note.revision(connection), for_reboot=for_reboot, reason=reason)
     with drain_targets.moves_requested(connection, route):
         who, eviction = _drain_node(connection, name, before, force=force)
     drain_targets.warn(route, warnings)
     if not for_reboot:
         turns.keep_drained(connection, who)
+    drain_note.record(connection, who, note)
     if not connection.json:
         connection.printer.lines([clean(_describe_leadership(connection, who))])
     units = _move_units(connection, who, before, eviction)
@@ -253,6 +269,7 @@ def undrain(connection: CommandConnection, name: str | None) -> None:
     if _has_drain_key(connection, who):
         try:
             connection.do(calls.delete(f"{DRAINED}{who}", prefix=False))
+            drain_note.delete(connection, who)
         except Failure as failure:
             if survey.units(connection, stale=True):  # otherwise the node may do it later
                 message += ", but services avoid it until it can write: run `raftctl doctor`"

@@ -10,6 +10,8 @@ import click
 from raftctl.commands.ha import units_prefer
 from raftctl.diagnosis import failback
 from raftctl.diagnosis.contact import Contact
+from raftctl.diagnosis.explain import moves
+from raftctl.diagnosis.explain.move_causes import MoveCauses
 from raftctl.output import table
 from raftctl.output.command_connection import CommandConnection
 from raftctl.output.table import Cell, Column
@@ -19,7 +21,6 @@ from raftd.ha.base import formats as words
 from raftd.ha.base import text
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import lease_calls, survey
-from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.survey import Survey
 from raftd.ha.local import settings
 from raftd.ha.local.admission import validate_set
@@ -28,8 +29,6 @@ from raftd.ha.provision import existing, visible
 from raftd.ha.systemd.storage import find_storage
 from raftd.ha.systemd.unit import check_loaded, query
 from raftd.ha.systemd.unit_set import Graph
-from raftd.workloads import services
-from raftd.workloads.keys import SERVICES
 from raftd.workloads.preferences import Preference
 from raftd.workloads.services import Candidate, Move
 
@@ -74,8 +73,7 @@ def show(connection: CommandConnection, unit: str) -> None:
         if candidates and not candidates[0].status.is_held:
             lease = connection.do(lease_calls.leases(stale=True)).get(candidates[0].lease)
             found["holder_ttl_ms"] = lease.ttl_ms if lease else None
-        if (value := below(connection, SERVICES).get(name)) is not None:
-            found["last_move"] = services.decode(Move(), value)._asdict()
+        found["last_move"] = _last_move(connection, name)
     except Failure as failure:
         silence = failure
     try:
@@ -96,6 +94,16 @@ def show(connection: CommandConnection, unit: str) -> None:
     if (problem := refusal or silence) is not None:
         printer.flush()
         raise problem
+
+
+def _last_move(connection: CommandConnection, name: str) -> dict[str, Any] | None:
+    """Return the JSON object for the move that `raftctl explain` describes. Raises Failure."""
+    known = moves.moves(connection, name)
+    if not known:
+        return None
+    move = known[-1]
+    cause = MoveCauses(connection, name).describe(move)
+    return Move(move.node or "", move.previous or "", cause, move.time_ms, move.target)._asdict()
 
 
 def _hosts(

@@ -8,8 +8,11 @@ from typing import Any, NamedTuple
 
 import click
 
+from raftctl.diagnosis import drains
 from raftctl.diagnosis.contact import Contact
 from raftctl.diagnosis.explain import leaders, moves, outages, records
+from raftctl.diagnosis.explain.causes import with_drain
+from raftctl.diagnosis.explain.move_causes import MoveCauses
 from raftctl.output import table
 from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing.options import Command, pass_connection
@@ -18,7 +21,7 @@ from raftd.ha.base.formats import moment
 from raftd.ha.base.text import clean
 from raftd.ha.cluster import survey
 from raftd.quantities import duration_s
-from raftd.workloads.services import UNRECORDED
+from raftd.workloads.keys import DRAINED
 
 _EXAMPLES = """
 raftctl events --since 7d
@@ -51,8 +54,9 @@ class _Line(NamedTuple):
 def events(connection: CommandConnection, since: str | None) -> None:
     """List leader changes, failovers, outages and restarts.
 
-    Events are listed oldest first. They include every move of a service, and every interval in
-    which a service ran on no host. Run `raftctl explain` for details about a term or a service.
+    Events are listed oldest first. They include every drain, every move of a service, and every
+    interval in which a service ran on no host. Run `raftctl explain` for details about a term or a
+    service.
 
     The command does not require a quorum. Members whose events are missing are reported on standard
     error.
@@ -63,11 +67,15 @@ def events(connection: CommandConnection, since: str | None) -> None:
         raise click.BadParameter(str(error), param_hint="--since") from None
     recorded = records.fetch(connection)
     gaps = [f"the events of {node} are missing: it {why}" for node, why in recorded.missing.items()]
-    lines = list(_of_nodes(recorded))
+    lines: list[_Line] = []
+    all_drains: list[drains.Drain] = []
     try:
+        all_drains = drains.history(connection)
+        lines.extend(_of_drains(all_drains))
         lines.extend(_of_units(connection))
     except Failure as failure:
         gaps.append(f"the moves and outages of services are missing: {failure}")
+    lines.extend(_of_nodes(recorded, all_drains))
     lines = [line for line in lines if line.is_after(first_ms)]
     lines.sort(key=lambda line: line.time_ms)
     printer = connection.printer
@@ -93,10 +101,9 @@ def _of_units(connection: CommandConnection) -> Iterator[_Line]:
     by_unit = {
         unit: outages.outages(connection, unit, is_elected=unit in elected) for unit in units
     }
-    unclear = {move.unit for move in known if move.reason == UNRECORDED}
-    changes = {unit: moves.lock_changes(connection, unit) for unit in unclear}
+    causes = {unit: MoveCauses(connection, unit) for unit in units}
     for move in known:
-        cause = moves.cause_of(move, changes.get(move.unit, ()), by_unit[move.unit])
+        cause = causes[move.unit].describe(move)
         text = f"{move.unit} {move.way}: {cause}"
         yield _Line(move.time_ms, "unit", move.node, text, unit=move.unit)
     now_ms = outages.current_time_ms(Contact(connection))
@@ -107,7 +114,16 @@ def _of_units(connection: CommandConnection) -> Iterator[_Line]:
             yield _Line(outage.start_ms, "outage", outage.previous, text, unit=unit, outage=fields)
 
 
-def _of_nodes(found: records.Records) -> Iterator[_Line]:
+def _of_drains(known: list[drains.Drain]) -> Iterator[_Line]:
+    for drain in known:
+        code = "reboot" if drain.note.for_reboot else None
+        yield _Line(drain.time_ms, "drain", drain.node, drain.in_words("was"), code=code)
+        if drain.end is not None and drain.end.key.startswith(DRAINED):
+            text = f"{drain.node} was returned to service"
+            yield _Line(drain.end.time_ms or 0, "undrain", drain.node, text, code=code)
+
+
+def _of_nodes(found: records.Records, all_drains: list[drains.Drain]) -> Iterator[_Line]:
     for event in found:
         if text := records.message(event):
             code = event.reason or None
@@ -116,5 +132,5 @@ def _of_nodes(found: records.Records) -> Iterator[_Line]:
         what = (
             f"{change.leader} is the leader in term {change.term}" if change.leader else "no leader"
         )
-        text = f"{what}: {change.cause.text}"
+        text = f"{what}: {with_drain(change.cause, change.time_ms, all_drains).text}"
         yield _Line(change.time_ms, "leader", change.leader, text, change.term, change.cause.code)

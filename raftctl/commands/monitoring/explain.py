@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 import click
 
+from raftctl.diagnosis import drains
 from raftctl.diagnosis.explain import leaders, records
-from raftctl.diagnosis.explain.causes import MAY_BLOCK_WRITES
+from raftctl.diagnosis.explain.causes import MAY_BLOCK_WRITES, with_drain
 from raftctl.diagnosis.explain.services import explain_unit
 from raftctl.output import table
 from raftctl.output.command_connection import CommandConnection
@@ -73,6 +75,9 @@ def _explain_term(connection: CommandConnection, term: int | None) -> dict[str, 
             message += ": see `raftctl status`"
         raise Failure(message, ExitCode.NOT_FOUND)
     cause = wanted[-1].cause
+    if cause.code == "drained":
+        with suppress(Failure):  # The cause is then less specific.
+            cause = with_drain(cause, wanted[-1].time_ms, drains.history(connection))
     return wanted[-1]._asdict() | {
         "cause": cause.text,
         "code": cause.code,

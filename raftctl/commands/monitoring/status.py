@@ -7,6 +7,8 @@ the store add 15 to 25 ms, so only the cases that need the store import them.
 from __future__ import annotations
 
 import time
+from contextlib import suppress
+from typing import TYPE_CHECKING
 
 import click
 import msgspec
@@ -20,6 +22,9 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
 from raftd.ha.cluster import node_calls
 from raftd.reports import ClusterStatus
+
+if TYPE_CHECKING:
+    from raftctl.diagnosis.drains import Drain
 
 _EXAMPLES = """
 raftctl status
@@ -76,12 +81,30 @@ def status(connection: CommandConnection, checks: bool) -> int:
     if connection.json:
         from raftd.ha.reboot import turns  # noqa: PLC0415 - it reads the store
 
-        printer.json(msgspec.to_builtins(turns.with_warning(connection, cluster, now_ms)))
+        shown = msgspec.to_builtins(turns.with_warning(connection, cluster, now_ms))
+        noted = {drain.node: drain.as_json() for drain in _drains(connection, cluster)}
+        for member in shown["members"]:
+            if member["name"] in noted:
+                member["drain"] = noted[member["name"]]
+        printer.json(shown)
     else:
         printer.lines(status_view.lines(cluster, printer.columns, printer.paint, now_ms))
-        if hints := _failback_hints(connection, cluster):
+        hints = [drain.in_words("was") for drain in _drains(connection, cluster)]
+        if hints := hints + _failback_hints(connection, cluster):
             printer.lines(["", *map(clean, hints)])
     return ExitCode.OK if cluster.writable else ExitCode.NO_QUORUM
+
+
+def _drains(connection: CommandConnection, cluster: ClusterStatus) -> list[Drain]:
+    """Return the members' drains for which it is known who has requested them."""
+    drained = [member.name for member in cluster.members if member.drained]
+    if not cluster.writable or not drained:
+        return []
+    from raftctl.diagnosis import drains  # noqa: PLC0415 - it reads the store
+
+    with suppress(Failure):
+        return [drain for node in drained if (drain := drains.current(connection, node))]
+    return []
 
 
 def _failback_hints(connection: CommandConnection, cluster: ClusterStatus) -> list[str]:
@@ -96,6 +119,10 @@ def _check(connection: CommandConnection) -> int:
     try:
         cluster = connection.do(node_calls.status())
         state, message = check.evaluate(cluster)
+        if state is check.State.OK:
+            # The line has no administrator's text, because monitoring systems interpret "|".
+            rebooting = [each.node for each in _drains(connection, cluster) if each.note.for_reboot]
+            message += "".join(f"; {node} is in a rolling reboot" for node in rebooting)
         if state is check.State.OK and (hints := _failback_hints(connection, cluster)):
             more = f" (and {len(hints) - 1} more: see raftctl status)" if hints[1:] else ""
             message += f"; {hints[0]}{more}"

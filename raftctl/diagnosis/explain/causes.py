@@ -6,8 +6,10 @@ and a partitioned leader look the same to the other members.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import NamedTuple
 
+from raftctl.diagnosis.drains import Drain
 from raftctl.diagnosis.explain.records import MemberEvent, Records
 from raftd.ha.base.formats import duration
 
@@ -25,6 +27,8 @@ class Cause(NamedTuple):
     unknown: str = ""
 
 
+_PUBLISHED_MS = 5000
+"""A leader may publish its drain this long after it has transferred leadership."""
 _PLANNED = {
     "transfer": "transferred leadership on request (raftctl leader transfer)",
     "stopped": "was stopped or restarted cleanly",
@@ -68,6 +72,17 @@ def cause_of(records: Records, leader: str, term: int) -> Cause:
         f" {records.missing.get(leader, 'has no record')}"
     )
     return Cause("silent", (leader,), text, remedy, unknown)
+
+
+def with_drain(cause: Cause, time_ms: int, known: Iterable[Drain]) -> Cause:
+    """Return the cause of a leader change at `time_ms`, with who has drained the leader and why."""
+    if cause.code != "drained":
+        return cause
+    for drain in known:
+        has_ended = drain.end is not None and (drain.end.time_ms or 0) < time_ms
+        if drain.node in cause.nodes and not has_ended and drain.time_ms <= time_ms + _PUBLISHED_MS:
+            return cause._replace(text=drain.in_words("was")) if drain.by else cause
+    return cause
 
 
 def _journal(node: str) -> str:

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple
 
 from raftctl.diagnosis.explain.history import KeyChange, history
 from raftctl.diagnosis.explain.outage import LEASE_EXPIRED, Outage
+from raftctl.diagnosis.explain.stays import Stay, stays
 from raftd.ha.cluster.connection import NodeConnection
 from raftd.workloads import services
 from raftd.workloads.keys import SERVICES, UNITS
+from raftd.workloads.run_notes import LAPSED, RUN_NOTES
 from raftd.workloads.status import QueueStatus
 
 _ALL = 1 << 62
@@ -35,6 +37,11 @@ class Move(NamedTuple):
     down_ms: int | None
     since: int
     revision: int
+    stop_revision: int = 0
+    """The revision that recorded the stop on `previous`. It is never later than `revision`."""
+    target: str = ""
+    has_lapsed: bool = False
+    """`previous` has noted that it could not renew its lease."""
 
     @property
     def lacks_a_stop(self) -> bool:
@@ -51,24 +58,54 @@ class Move(NamedTuple):
 
 
 def moves(connection: NodeConnection, unit: str = "") -> list[Move]:
-    """Return the moves of one unit or of all units, oldest first. Raises Failure."""
-    found: dict[int, Move] = {}
-    last: dict[str, Move] = {}
-    for event in reversed(list(history(connection, SERVICES + unit, prefix=not unit))):
-        name = event.key.removeprefix(SERVICES)
-        before = last.pop(name, None)
-        record = services.decode(services.Move(), event.text)
-        if not record.node and not record.before:
-            continue
-        time_ms, revision = event.time_ms, event.revision
-        down_ms, since = None, before.revision if before else 0
-        if before is not None and before.node is None and record.node:
-            found.pop(before.revision, None)
-            down_ms, since = max(0, time_ms - before.time_ms), before.since
-        node, previous = record.node or None, record.before or None
-        move = Move(name, node, previous, record.reason, time_ms, down_ms, since, revision)
-        found[revision] = last[name] = move
-    return list(found.values())
+    """Return the moves of one unit or of all units, each unit's oldest first. Raises Failure."""
+    changes: dict[str, list[KeyChange]] = {}
+    for prefix in (SERVICES, RUN_NOTES):
+        for change in history(connection, prefix + unit, prefix=not unit):
+            changes.setdefault(change.key.removeprefix(prefix), []).append(change)
+    found: list[Move] = []
+    for name, of_unit in changes.items():
+        for setup in stays(sorted(of_unit, key=lambda change: change.revision)):
+            found += _between(name, setup)
+    return found
+
+
+def _between(unit: str, known: Sequence[Stay]) -> Iterator[Move]:
+    """Yield the move to each stay, and the stop of the last one."""
+    last = None
+    for stay in known:
+        if stay.revision:
+            yield _move_to(unit, stay, last)
+        last = stay
+    if last is not None and last.stop is not None:
+        record, time_ms, revision = last.stop
+        move = Move(unit, None, last.node, record.reason, time_ms, None, last.revision, revision)
+        yield move._replace(stop_revision=revision, target=record.target)
+
+
+def _move_to(unit: str, stay: Stay, last: Stay | None) -> Move:
+    if last is None:
+        record = stay.record or services.Move(stay.node, reason=services.FIRST_START)
+    elif last.stop is not None:
+        record = last.stop.record.completed_by(stay.node)
+    elif last.record is not None and stay.record is not None:
+        record = stay.record
+    else:
+        record = services.Move(stay.node, last.node, services.UNRECORDED)
+    stop = last.stop if last else None
+    return Move(
+        unit,
+        stay.node,
+        previous=record.before or None,
+        reason=record.reason,
+        time_ms=stay.time_ms,
+        down_ms=max(0, stay.time_ms - stop.time_ms) if stop else None,
+        since=last.revision if last else 0,
+        revision=stay.revision,
+        stop_revision=min(stop.revision, stay.revision) if stop else stay.revision,
+        target=record.target,
+        has_lapsed=last is not None and last.has_lapsed,
+    )
 
 
 def lock_changes(connection: NodeConnection, unit: str) -> list[KeyChange]:
@@ -95,14 +132,14 @@ def outage_after(move: Move | None, outages: Sequence[Outage]) -> Outage | None:
 
 
 def cause_of(move: Move, changes: Iterable[KeyChange], outages: Sequence[Outage]) -> str:
-    """Return the recorded reason for a move, or else what its `lock_changes` show."""
-    if move.reason != services.UNRECORDED:
-        return move.reason
+    """Return what the `lock_changes` show about a move without a recorded reason. Commands call
+    `MoveCauses.describe`, which also considers the other evidence."""
     outage = outage_of(move, outages)
-    if outage is not None and outage.code is None:
-        return move.reason  # The lease was revoked, or the set had stopped before it expired.
-    is_silent = has_expired(changes, move.previous or "", move.since, move.revision)
-    return SILENT if is_silent else move.reason
+    # With such an outage, the lease was revoked, or the set had stopped before it expired.
+    is_ruled_out = outage and outage.code is None and outage.previous == move.previous
+    if not is_ruled_out and has_expired(changes, move.previous or "", move.since, move.revision):
+        return SILENT
+    return LAPSED if move.has_lapsed else move.reason
 
 
 def has_expired(changes: Iterable[KeyChange], node: str, since: int, until: int = _ALL) -> bool:
@@ -114,10 +151,15 @@ def has_expired(changes: Iterable[KeyChange], node: str, since: int, until: int 
             continue
         if event.is_deletion:
             ends[event.key] = event
-        elif event.node == node and QueueStatus.of(event.text).is_running:
+        # A host whose check has never passed keeps the status that it had at its start.
+        elif event.node == node and (event.revision < since or _says_running(event)):
             end = ends.get(event.key)
             return end is not None and end.revision > since and is_expiry(end, node)
     return False
+
+
+def _says_running(change: KeyChange) -> bool:
+    return QueueStatus.of(change.text).is_running
 
 
 def is_expiry(deletion: KeyChange, owner: str) -> bool:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from itertools import islice
 from typing import NamedTuple
 
-from raftctl.diagnosis.explain.history import history
+from raftctl.diagnosis.explain.history import KeyChange, history
 from raftctl.diagnosis.explain.moves import SEARCHED
 from raftd.ha.cluster.connection import NodeConnection
 from raftd.workloads import agents
@@ -24,12 +25,18 @@ def resets(connection: NodeConnection, unit: str, since: int) -> list[Reset]:
 
     An agent repeats its host's last reset in each report. A host reports a reset only after its
     boot, so one that happened before that revision is omitted. Raises Failure."""
+    changes = islice(history(connection, f"{AGENTS}{unit}/", prefix=True), SEARCHED)
+    return first_reported(((change, agents.decode(change.text)) for change in changes), since)
+
+
+def first_reported(reports: Iterable[tuple[KeyChange, agents.Report]], since: int) -> list[Reset]:
+    """Return the result of `resets` for reports that have been read, and are newest first."""
     first: dict[Reset, int] = {}
     since_ms = 0
-    for event in islice(history(connection, f"{AGENTS}{unit}/", prefix=True), SEARCHED):
+    for event, report in reports:
         if event.revision <= since:
             since_ms = max(since_ms, event.time_ms)
-        if time_ms := agents.decode(event.text).reset_ms:
+        if time_ms := report.reset_ms:
             first[Reset(time_ms, event.node)] = event.revision
     reported = [reset for reset, revision in first.items() if revision > since]
     return sorted(reset for reset in reported if reset.time_ms >= since_ms)

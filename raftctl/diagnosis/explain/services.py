@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 from raftctl.diagnosis.contact import Contact
 from raftctl.diagnosis.explain import leaders, moves, outages, records
 from raftctl.diagnosis.explain.failures import failures
+from raftctl.diagnosis.explain.move_causes import RESET, MoveCauses
 from raftctl.diagnosis.explain.outage import SILENT, SUSPENDED, Outage
 from raftctl.diagnosis.explain.resets import Reset, resets
 from raftd.ha.base.exit_codes import ExitCode
@@ -20,11 +21,11 @@ from raftd.ha.cluster.keys import below
 from raftd.workloads import agents
 from raftd.workloads.condition import Service
 from raftd.workloads.keys import AGENTS, report_of
-from raftd.workloads.services import UNRECORDED, Candidate
+from raftd.workloads.run_notes import LAPSED
+from raftd.workloads.services import Candidate
 
 _NEAR_MS = 300_000
 _MAX_NEAR = 5
-_RESET = "the watchdog reset the host, because a fenced set had not stopped in time"
 _NO_REASON = "its agent stored no reason in the cluster"
 _WHY_SILENT = "whether {} lost power, crashed, froze or was partitioned, or the other voters failed"
 _WHY_SUSPENDED = "whether {} froze or was partitioned, or the other voters failed"
@@ -56,7 +57,7 @@ def explain_unit(connection: NodeConnection, unit: str) -> dict[str, Any]:
 
     contact = Contact(connection)
     all_outages = outages.outages(connection, unit, is_elected=unit in survey.elected(connection))
-    diagnosis = _diagnose(connection, unit, move, hosts, recorded, all_outages=all_outages)
+    diagnosis = _diagnose(connection, unit, move, hosts, recorded)
     later_outage = moves.outage_after(move, all_outages)
     if move and later_outage:
         later = _diagnose_outage(connection, move, later_outage, recorded)
@@ -104,30 +105,27 @@ def _diagnose(
     move: moves.Move | None,
     hosts: list[Candidate],
     recorded: records.Records,
-    *,
-    all_outages: list[Outage],
 ) -> _Diagnosis:
     """Collect what the records show about the unit's last move, if it has one. Raises Failure."""
     since = move.since if move else 0
     host_resets = resets(connection, unit, since)
     evidence, suspects = _faults(connection, unit, since, host_resets)
-    changes = moves.lock_changes(connection, unit)
     if move is None:
         return _Diagnosis(None, evidence, suspects, None)
 
-    was_reset = any(_has_caused(reset, move) for reset in host_resets)
-    cause = _RESET if was_reset else moves.cause_of(move, changes, all_outages)
+    causes = MoveCauses(connection, unit)
+    cause = causes.describe(move)
     holder = hosts[0].node if hosts else None
     unknown = None
     if move.node and move.node != holder:
         unknown = f"why {move.node} later lost the lock: {_NO_REASON}"
-        if moves.has_expired(changes, move.node, move.revision):
+        if moves.has_expired(causes.locks, move.node, move.revision):
             unknown = _WHY_SILENT.format(move.node)
         suspects.add(move.node)
         evidence += _of_node(recorded, move.node, move.time_ms, 1 << 62)
-    elif move.previous and move.lacks_a_stop and not was_reset:
+    elif move.previous and move.lacks_a_stop and cause != RESET:
         unknown = f"when and why it stopped on {move.previous}: {_NO_REASON}"
-        if cause == moves.SILENT:
+        if cause in {moves.SILENT, LAPSED}:
             unknown = _WHY_SILENT.format(move.previous)
         suspects.add(move.previous)
         around = (move.time_ms - _NEAR_MS, move.time_ms + _NEAR_MS)
@@ -165,7 +163,7 @@ def _faults(
     evidence += [f"on {node}: {_UNCLEAR}" for node in sorted(unclear)]
     suspects = set(failed)
     for reset in host_resets:
-        evidence.append(f"{moment(reset.time_ms)} on {reset.node}: {_RESET}")
+        evidence.append(f"{moment(reset.time_ms)} on {reset.node}: {RESET}")
         suspects.add(reset.node)
     return evidence, suspects
 
@@ -199,11 +197,6 @@ def _hosts(
 def _described(outage: Outage, now_ms: int | None) -> dict[str, Any]:
     words = {"text": outage.in_words(now_ms), "length": outage.length(now_ms)}
     return outage.as_json(now_ms) | words | {"caveat": outage.caveat}
-
-
-def _has_caused(reset: Reset, move: moves.Move) -> bool:
-    is_before = reset.time_ms <= move.time_ms
-    return reset.node == move.previous and move.reason == UNRECORDED and is_before
 
 
 def _of_node(found: records.Records, node: str, first_ms: int, last_ms: int) -> Iterator[str]:

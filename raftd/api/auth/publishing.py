@@ -8,7 +8,8 @@
 
 A drain needs no quorum. Its key is written once a quorum is available. The leader deletes the key
 after the node has been removed. For a node that cannot be reached, `raftctl drain` writes the key
-with the value DRAIN_REQUESTED, and the node drains itself when it sees that value.
+with the value DRAIN_REQUESTED, and the node drains itself when it sees that value. The node deletes
+the note of a drain that has ended, even if it was drained again before it could delete its key.
 """
 
 from __future__ import annotations
@@ -23,9 +24,10 @@ from raftd.errors import CallFailed
 from raftd.node.node import Node
 from raftd.raft.configuration import Configuration
 from raftd.state_machine.kv.queries import Item
-from raftd.workloads import keys
+from raftd.workloads import drain_notes, keys
 
 DRAINED = keys.DRAINED.encode()
+DRAIN_NOTES = drain_notes.DRAIN_NOTES.encode()
 BOOTS = keys.BOOTS.encode()
 TIMEOUT = 5.0
 RETRY_INTERVAL = 1.0
@@ -42,10 +44,15 @@ async def publish_node(
     is_routine = False  # A periodic check may use a stale read.
     swept = None  # the configuration for which this node has deleted the drains of former members
     boot_id = (boot or b"").decode()
+    handled_undrains = 0
     while True:
         drained = node.core.disk.standing.drained
+        undrains = node.leadership.undrains
         try:
             await _publish_drain(node, store, stale=is_routine)
+            if undrains != handled_undrains:
+                await set_key(store, DRAIN_NOTES + name, None, stale=False)
+                handled_undrains = undrains
             await set_key(store, MEMBERS + name, urls, stale=True)
             if boot and (await _has_keys(store, keys.JOBS) or await _has_keys(store, keys.AGENTS)):
                 await set_key(store, BOOTS + name, boot, stale=False)
@@ -66,11 +73,12 @@ async def publish_node(
 
 async def _delete_former_drains(store: Store, members: Configuration) -> None:
     """Delete the drain keys of the nodes that are no longer members."""
-    page = await store.range(DRAINED, caller=DAEMON, timeout=TIMEOUT)
-    for item in page.items:
-        name = item.key.removeprefix(DRAINED).decode(errors="replace")
-        if not members.has(name):
-            await store.delete(item.key, caller=DAEMON, timeout=TIMEOUT)
+    for prefix in (DRAINED, DRAIN_NOTES):
+        page = await store.range(prefix, caller=DAEMON, timeout=TIMEOUT)
+        for item in page.items:
+            name = item.key.removeprefix(prefix).decode(errors="replace")
+            if not members.has(name):
+                await store.delete(item.key, caller=DAEMON, timeout=TIMEOUT)
 
 
 async def _publish_drain(node: Node, store: Store, *, stale: bool) -> None:

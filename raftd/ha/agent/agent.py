@@ -19,6 +19,7 @@ from raftd.ha.agent.own_setup import OwnSetup
 from raftd.ha.agent.queue import Queue
 from raftd.ha.agent.recorded_set import RecordedSet
 from raftd.ha.agent.reporting import Reporting
+from raftd.ha.agent.run_log import RunLog
 from raftd.ha.agent.shared_queries import SharedQueries
 from raftd.ha.agent.start_blockers import StartBlockers
 from raftd.ha.agent.states import Event, Interrupt, State, after
@@ -81,10 +82,12 @@ class Agent:
         self.notifications = Notifications(self.name, settings, host, files)
         self._reporting = Reporting(settings, self.tenure, queue, host, files)
         self.uptime = self._reporting.uptime
+        self.run_log = RunLog(self.tenure, queue, host)
         self.uuids = Uuids(self.runner, host, files)
         self._machine = files.machine_id()
-        inspection = self._reporting.inspection
-        self._own = OwnSetup(settings, self.runner, self.blockers, inspection, self.uuids)
+        self._own = OwnSetup(
+            settings, self.runner, self.blockers, self._reporting.inspection, self.uuids
+        )
         self.recorded = RecordedSet(self._own, self.tenure, queue, host, self._machine)
         self._persisting = PeriodicTask(host.etc, PERSIST_S, None)
         self._check = None if settings.check is None else Check(settings.check, host, files)
@@ -233,6 +236,8 @@ class Agent:
         if self.preflight is not None and self.state is State.WAITING:
             known = self.preflight.add_to(known)
         self._reporting.publish(self.state, self.runner, self.blockers, self._active_check, known)
+        if self.state is not State.STOPPING:
+            self.run_log.flush()
         # In these states, the node has granted a lease, and has therefore accepted the settings.
         if self.state in {State.WAITING, State.RUNNING, State.HELD}:
             persist = partial(valid_settings.persist, self.name, self.files)

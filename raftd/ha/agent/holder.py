@@ -22,11 +22,14 @@ from raftd.ha.agent.switchover import Switchover
 from raftd.ha.local.crashes import Crashes
 from raftd.ha.local.notifications import START
 from raftd.ha.local.turns import MOVE
-from raftd.workloads.services import AGENT_STOPPED, WATCHDOG_DAEMON_STOPPED
+from raftd.workloads.run_notes import LAPSED
+from raftd.workloads.services import AGENT_STOPPED, UNRECORDED, WATCHDOG_DAEMON_STOPPED
 from raftd.workloads.status import QueueStatus
 
 STEADY_S = 5.0
 """A restart ends when the set has been up for this long, so a crash loop counts as one restart."""
+SLOW_START_S = 2.0
+"""If a start takes this long, some of the units may serve clients before all of them are up."""
 
 
 class HolderStates:
@@ -62,6 +65,10 @@ class HolderStates:
         """The set was already running when this period began, as after maintenance mode."""
         self._is_recorded = False
         """The start has been recorded in the store: see `Queue.record_start`."""
+        self._started_at = math.inf
+        """When this host began to start the set."""
+        self._is_noted = False
+        """The start has been added to `Agent.run_log`."""
         self._has_external_cause = False
         """A link or a replicated disk was unavailable during the start or when the set failed, so
         the failure does not count against this host."""
@@ -112,6 +119,7 @@ class HolderStates:
                 self._started_status = QueueStatus.AILING
         self._has_external_cause = bool(self._blockers.check_links())
         self._clearance.verify_disks()
+        self._started_at = self._host.now()
         self._health.start_set(self._tick)
         while not (self._monitor() and self._was_up):
             self._pause()
@@ -130,7 +138,8 @@ class HolderStates:
             self._host.report_status(f"running here since {self._runner.root.since}")
             if not self._is_recorded:
                 with suppress(CallFailed):
-                    self._queue.record_start(self._place)
+                    if not self._queue.record_start(self._place) and not self._is_adopted:
+                        self._note_start()
                     self._is_recorded = True
             # After a failed check, `_monitor` must ask systemd about the set without a delay.
             if not self._health.pending_failure:
@@ -181,6 +190,18 @@ class HolderStates:
                 self._queue.own(self._place)  # this sets `Queue.node`
         self._agent.notifications.add(START, self._queue.node)
 
+    @property
+    def _may_have_served(self) -> bool:
+        """Whether clients may have reached the set here, even if its check has never passed."""
+        return self._was_up or self._host.now() >= self._started_at + SLOW_START_S
+
+    def _note_start(self) -> None:
+        """Put a start into the history although the record of the last move does not show it."""
+        if not self._is_noted:
+            self._is_noted = True
+            self._agent.run_log.add(self._started_at)
+            self._agent.run_log.flush()
+
     def _pause(self, *, is_idle: bool = False) -> None:
         """Wait briefly, or until the next poll if `is_idle`. Then follow changes of the set."""
         if is_idle:
@@ -221,21 +242,24 @@ class HolderStates:
             self._host.report_status(f"{why}: not retrying on this host for {delay_s:g} s")
         # When the host shuts down, systemd may stop the set just before the agent.
         is_shut_down = why.event is Event.FAILED and self._host.must_exit
-        if not why.reason:
-            return
-        has_yielded_adopted_set = self._is_adopted and why.event is Event.YIELDED
-        if self._up_since is not None or has_yielded_adopted_set:
-            self._record_stop(AGENT_STOPPED if is_shut_down else why.reason)
-        else:  # The set never came up here, so there is no move to record.
-            self.isolation.release("")
+        self._record_stop(why, AGENT_STOPPED if is_shut_down else why.reason)
 
-    def _record_stop(self, reason: str) -> None:
-        """Store the reason for the move. If this node cannot write, release the lock through
-        another member."""
-        try:
-            self._queue.record_stop(self._place, reason)
-        except CallFailed:
-            self.isolation.release(reason)
+    def _record_stop(self, why: Interrupt, reason: str) -> None:
+        """Store the reason for the move, or else note it for the history. If this node cannot
+        write, release the lock through another member."""
+        has_yielded_adopted_set = self._is_adopted and why.event is Event.YIELDED
+        is_move = self._up_since is not None or has_yielded_adopted_set
+        is_lost = why.event is Event.LOST
+        if reason and is_move:
+            with suppress(CallFailed):
+                if self._queue.record_stop(self._place, reason):
+                    return
+        if self._was_up or self._is_noted:
+            self._agent.run_log.add(self._started_at, reason or (LAPSED if is_lost else UNRECORDED))
+            if not is_lost:  # Otherwise, the note needs the next lease.
+                self._agent.run_log.flush()
+        if reason:
+            self.isolation.release(reason if is_move else "")
 
     # ---- in all states with the lock
 
@@ -245,6 +269,8 @@ class HolderStates:
         self._tenure.pause()
         if self._agent.state is State.RUNNING and (check := self._agent.service_check):
             check.poll()  # systemd may keep `_monitor` waiting
+        if self._agent.state is State.STARTING and self._may_have_served:
+            self._note_start()
         self._poll()
 
     def _check_lease(self) -> None:

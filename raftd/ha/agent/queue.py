@@ -317,22 +317,25 @@ class Queue:
 
     # ---- why the unit has moved
 
-    def record_start(self, place: QueuePlace) -> None:
-        """Complete the record of the last move with this host as its destination."""
+    def record_start(self, place: QueuePlace) -> bool:
+        """Complete the record of the last move with this host as its destination. Return whether
+        the record has changed."""
         node = self.own(place).node
         item = self.get(f"{SERVICES}{self.unit}")
         last = services.decode(Move(reason=services.FIRST_START), item.value if item else "")
         if not last.node:
-            self._record(place, last.completed_by(node))
-        elif last.node != node:  # the previous holder has not recorded its stop
-            self._record(place, Move(node, last.node, services.UNRECORDED))
+            return self._record(place, last.completed_by(node))
+        if last.node != node:  # the previous holder has not recorded its stop
+            return self._record(place, Move(node, last.node, services.UNRECORDED))
+        return False
 
-    def record_stop(self, place: QueuePlace, reason: str) -> None:
-        """Begin the record of a move away from this host. The next holder completes it."""
+    def record_stop(self, place: QueuePlace, reason: str) -> bool:
+        """Begin the record of a move away from this host, which the next holder completes. Return
+        False if the lease is gone."""
         is_requested = reason in {services.WAS_MOVED, services.RETURNED}
         request = self.get(f"{MOVES}{self.unit}") if is_requested else None
         target = request.value.decode(errors="replace") if request else ""
-        self._record(place, Move("", self.own(place).node, reason, target=target))
+        return self._record(place, Move("", self.own(place).node, reason, target=target))
 
     def drop_record(self) -> None:
         """Delete the records of the unit's last moves and last holder if its queue is empty."""
@@ -344,8 +347,8 @@ class Queue:
                 only_if=[Compare(f"{UNITS}{self.unit}", held=0)],
             )
 
-    def _record(self, place: QueuePlace, move: Move) -> None:
+    def _record(self, place: QueuePlace, move: Move) -> bool:
         """Write the record, unless the lease is gone: the next holder may have written its own."""
         now_ms = int(time.time() * 1000)
         last_move = Put(f"{SERVICES}{self.unit}", services.encode(move._replace(time_ms=now_ms)))
-        self.write(last_move, only_if=[is_queued(self.unit, place.lease)])
+        return self.write(last_move, only_if=[is_queued(self.unit, place.lease)])

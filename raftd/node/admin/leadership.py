@@ -77,6 +77,8 @@ class Leadership:
         """Cancel this to run the next check immediately."""
         self.drain_changed = trio.lowlevel.ParkingLot()
         """Wakes tasks when this node was drained or undrained."""
+        self.undrains = 0
+        """How often this process has undrained the node."""
 
     # ---- leadership transfers
 
@@ -275,6 +277,8 @@ class Leadership:
         except DiskFull as error:
             raise Refused(f"cannot save the drain state: {error}") from error
         log.info("%s is %s", name, "drained" if drained else "no longer drained")
+        if not drained:
+            self.undrains += 1
         self._core.health.update()
         self.drain_changed.unpark_all()
         self._not_before = -math.inf

@@ -182,7 +182,7 @@ def test_a_rolling_reboot_keeps_the_quorum_and_stops_at_an_unhealthy_host(site):
         failure = site.run(playbook="reboot.yml", fails=True, health_wait_seconds=6)
         assert "healthy.d/app exited with status 1" in failure.output
         assert [node for node, host in hosts.items() if host.has_rebooted()] == ["node1"]
-    assert "drain" in second.sh("raftctl units show nginx | grep '^Last move'")
+    assert "rolling reboot" in second.sh("raftctl units show nginx | grep '^Last move'")
 
     first.sh("rm /etc/raftd/healthy.d/app")
     service = "[Service]\nExecStartPre=test ! -e /var/bad-update\nExecStart=sleep infinity\n"

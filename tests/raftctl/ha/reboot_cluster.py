@@ -79,8 +79,9 @@ class Cluster(RebootHost):
         self.store.set(REBOOT, None)
 
     def _txn(self, asked: dict[str, Any]) -> dict[str, Any]:
+        changes = self.store.events(REBOOT)
         reply = self.store.answers["Txn"](asked)
-        if reply["succeeded"]:
+        if reply["succeeded"] and self.store.events(REBOOT) != changes:
             self.done.append("free" if self.turn is None else "take")
         return reply
 

@@ -139,6 +139,7 @@ def test_a_cluster_without_units_needs_no_quorum_for_a_drain(
     raftctl: Raftctl, cluster: Cluster, fake_node: InProcessDaemon
 ) -> None:
     cluster.units = {}
+    fake_node.answers["GetStatus"] = {"status": canned.healthy() | {"writable": False}}
     drained = raftctl("drain", "-o", "json")
     assert json.loads(drained.text) == {"name": "node1", "drained": True, "units": []}
     assert raftctl("undrain").code == 0

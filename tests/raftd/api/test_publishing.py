@@ -153,3 +153,19 @@ async def test_marking_a_run_as_lost_does_not_overwrite_a_concurrent_claim(
         monkeypatch.setattr(store, "txn", txn_after_a_claim)
         await lost_runs.mark(store, leader.name, "b", timeout=5)
         assert await values(leader, b"raftd/jobs/", 0) == [b"the next run"]
+
+
+async def test_a_note_ends_with_its_drain_even_if_the_key_remains(autojump_clock, tmp_path):
+    async with running(tmp_path, raft=CALM) as cluster:
+        leader = await cluster.leader()
+        host, _ = await cluster.followers()
+        note = f"raftd/drain-notes/{host.name}".encode()
+        start(host)
+        await host.node.drain(None, drained=True, force=True, timeout=5)
+        await Store(leader.node).put(note, b"first", **AS_DAEMON)
+        assert await values(leader, note, POLL_INTERVAL + 1) == [b"first"]
+        cluster.network.isolate(host.name, cluster.names)
+        for drained in (False, True):
+            await host.node.drain(None, drained=drained, force=True, timeout=5)
+        cluster.network.heal()
+        assert await values(leader, note, 8) == []

@@ -121,7 +121,7 @@ def report(world, node):
 
 
 def prefer(world, *nodes, after_s=0):
-    world.put(f"{PREFERENCES}{UNIT}", preferences.encode(Preference(nodes, after_s * 1000)))
+    world.put(f"{PREFERENCES}{world.unit}", preferences.encode(Preference(nodes, after_s * 1000)))
 
 
 def findings(world):
