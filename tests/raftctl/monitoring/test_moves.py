@@ -122,6 +122,10 @@ def test_the_history_lists_the_hosts_that_have_run_the_set_in_order(three, liste
         machine.heal()
         machine.elect()
 
+    def crash():
+        world.run(1)  # A crash before the agent has seen the set active is a failed start.
+        machine.end("signal")
+
     def partition():
         chance.choice((machine.cut, machine.block_calls))()
         world.run(chance.choice((3, 25)))
@@ -138,7 +142,7 @@ def test_the_history_lists_the_hosts_that_have_run_the_set_in_order(three, liste
             each.check_status = int(chance.random() < 0.4)
         machine = world[chance.choice([*NODES, *world.running() * 4])]
         faults = [reboot, partition, restart_agent, machine.reload_elect, machine.kill_elect]
-        faults += [partial(world.drain, machine.name), partial(machine.end, "signal")]
+        faults += [partial(world.drain, machine.name), crash]
         faults += [partial(move_request, world, chance.choice(NODES)), world.drain]
         with suppress(CallFailed):
             chance.choice(faults)()
