@@ -131,6 +131,7 @@ enable_watchdog() { # UNIT
 }
 
 add_job() { # UNIT COMMAND...
+    [ -n "$node" ] || return 0 # The command may need the node's name.
     job=$1
     job_state=$(ask job "$@" 2>&1)
     shift

@@ -191,7 +191,8 @@ class UnitFiles:
             generated = dict(settings_in((read_text(local(unit.path)) or "").encode()))
             source = generated.get("SourcePath", "")
         if source == "/etc/fstab":
-            source = f"this line in /etc/fstab: {_fstab_line(mount_point(name))}"
+            line = _fstab_line(mount_point(name))
+            source = f"the line `{line}` in /etc/fstab, after `systemctl daemon-reload`"
         self.needs.add(Need("unit", _queryable(name), source))
 
     def _need_programs(self, name: str) -> None:
