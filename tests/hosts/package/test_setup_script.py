@@ -42,3 +42,10 @@ def test_the_script_restores_a_reinstalled_host(hosts, shared, tmp_path):
         for unit in ("app", "raftd-address@192.0.2.10-24"):
             new.until(f"raftctl units move {unit} node3")
         new.sh("systemctl start dump.service && test -e /run/dumped")
+
+        one.sh("raftctl units set 192.0.2.10 --check http://192.0.2.1:8008/primary")
+        refused = new.run("sh", text=one.sh("raftctl setup"), check=False)
+        assert refused.returncode == 6
+        assert "contains 192.0.2.1, which is the source host's" in refused.stderr
+        assert "is different on this host" in refused.stderr
+        assert new.sh("raftctl setup") == script

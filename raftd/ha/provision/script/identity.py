@@ -72,7 +72,9 @@ def is_trial(node: str) -> bool:
 def local_nodes() -> list[str]:
     """Return the nodes that are configured on this host, whether or not they are running."""
     names = list_names(Path(f"{files.TOP}/etc/raftd"))
-    return sorted(name.removesuffix(".toml") for name in names if name.endswith(".toml"))
+    nodes = sorted(name.removesuffix(".toml") for name in names if name.endswith(".toml"))
+    # The trial node's file may be left over beside that of the real node.
+    return [node for node in nodes if not is_trial(node)] or nodes
 
 
 def of_this_host() -> Identity:
