@@ -62,6 +62,17 @@ class MemberStatus(msgspec.Struct, frozen=True):
         return ""
 
 
+class StoppedUnit(msgspec.Struct, frozen=True):
+    """An elected unit for which an administrator has run `raftctl units stop`."""
+
+    unit: str
+    by: str
+    """The user and the node, as in "alice@node1"."""
+    time_ms: int
+    confirmed: bool
+    """Whether the unit is known to have stopped."""
+
+
 class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the cluster accepts writes, which node is the leader, and its failure tolerance."""
 
@@ -92,6 +103,8 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
     """How much a restart or a change of voters could delay a failover that began now."""
     restore_wait_ms: int = 0
     """For how much longer a restored cluster grants no leases, if its leader reports that."""
+    stopped_units: tuple[StoppedUnit, ...] = ()
+    """Empty if the queried node cannot examine the services."""
 
     @property
     def responding(self) -> set[str]:

@@ -42,6 +42,8 @@ def _describe_healthy(status: ClusterStatus, *, muted: int) -> str:
     if drained:
         verb = "is" if len(drained) == 1 else "are"
         message += f"; {', '.join(drained)} {verb} drained"
+    for stopped in status.stopped_units:
+        message += f"; {stopped.by} has stopped {stopped.unit}"
     if muted:
         noun = "warning" if muted == 1 else "warnings"
         message += f"; {muted} muted {noun}"

@@ -100,7 +100,5 @@ def _replay(events: Iterable[Event]) -> list[Drain]:
 
 def _noted(node: str, event: Event) -> Drain:
     note = drain_notes.decode(event.value or b"")
-    by = formats.who(event.uid, event.node, event.client)
-    if note.sudo_user:
-        by += f" (sudo from {note.sudo_user})"
+    by = formats.who(event.uid, event.node, event.client, note.sudo_user)
     return Drain(node, event.revision, event.time_ms or 0, by, note)

@@ -15,7 +15,7 @@ from raftctl.output.table import Cell, Column, Paint, Row
 from raftd.ha.base import formats
 from raftd.ha.base.text import clean
 from raftd.ha.cluster import findings
-from raftd.reports import ClusterStatus, MemberStatus
+from raftd.reports import ClusterStatus, MemberStatus, StoppedUnit
 from raftd.workloads.finding_codes import Blocks, Subject, kind_of
 
 _Table = tuple[Sequence[Column], Sequence[Row]]
@@ -78,6 +78,12 @@ def role(member: MemberStatus) -> Cell:
     return Cell(f"{name} ({', '.join(marks)})" if marks else name, style)
 
 
+def stopped(unit: StoppedUnit) -> str:
+    """Describe who has stopped a unit, and when."""
+    text = f"{unit.unit}, by {unit.by} at {formats.moment(unit.time_ms)}"
+    return clean(text if unit.confirmed else f"{text} (unconfirmed)")
+
+
 def _head(status: ClusterStatus, width: int, paint: Paint, now_ms: int) -> list[str]:
     quorum = f"a quorum is {status.quorum} of {status.voters} voters"
     if status.writable and _subjects(status, "store-full"):
@@ -105,6 +111,7 @@ def _head(status: ClusterStatus, width: int, paint: Paint, now_ms: int) -> list[
     if wait_ms := status.restore_wait_ms:
         left = formats.duration(wait_ms)
         answers.append(("Restore", Cell(f"services and leases wait for another {left}", "strong")))
+    answers += [("Stopped", Cell(stopped(unit), "strong")) for unit in status.stopped_units]
     return table.fields(answers, width, paint)
 
 

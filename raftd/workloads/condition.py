@@ -11,6 +11,7 @@ from raftd.workloads.agents import HOLDING, RUNNING, Report, ReportChange
 from raftd.workloads.fact_codes import Code
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import QueueStatus
+from raftd.workloads.stops import Stop
 
 SLOW_MS = 20_000
 """A stop, a start, or both together in a move, should not take longer than this."""
@@ -31,6 +32,8 @@ class Condition(enum.Enum):
     failed on all standbys."""
     FAILED = enum.auto()
     HELD = enum.auto()
+    STOPPED = enum.auto()
+    """An administrator has stopped the set. The stop may still be in progress."""
     HOST_GONE = enum.auto()
     """The host that has the lock is unreachable, or its member was removed."""
     LEFT_OVER = enum.auto()
@@ -58,6 +61,8 @@ class Service(NamedTuple):
     """The nodes whose agents have reported, the latest first. Read only if there is no standby."""
     flaps: Sequence[str] = ()
     """The nodes on which the health check has recently stopped the set, oldest first."""
+    stop: Stop | None = None
+    """The request of `raftctl units stop`, if there is one."""
 
     def report(self, candidate: Candidate) -> Report:
         return self.reports.get(candidate.lease, Report())
@@ -137,6 +142,8 @@ def evaluate(
 
     The nodes in `down` are unreachable. Those in `gone` have been unreachable for longer than a
     restart of raftd takes, or were removed. `now_ms` is from clocks.agreed_ms."""
+    if service.stop is not None and not (service.says_it_runs or service.is_held):
+        return Condition.STOPPED
     if not service.candidates:
         return Condition.ABANDONED
     holder = service.candidates[0]

@@ -130,6 +130,7 @@ CODES = {
     "service-unfenced": Kind(Subject.UNIT, WARNING),
     "service-unprotected": Kind(Subject.UNIT, WARNING),
     "service-held": Kind(Subject.UNIT, WARNING, Blocks.INVOLVED_HOSTS),
+    "service-not-stopped": Kind(Subject.UNIT, WARNING),
     "agent-failed": Kind(Subject.UNIT, WARNING),
     "setup-missing": Kind(Subject.MEMBER, WARNING),
     "service-no-standby": Kind(Subject.UNIT, WARNING, Blocks.INVOLVED_HOSTS),

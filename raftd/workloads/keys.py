@@ -26,6 +26,7 @@ MOVES = "raftd/moves/"
 """The value is the node that should run the unit next. An administrator's request has no lease. A
 preferred host's request for failback has the lease of its agent."""
 PREFERENCES = "raftd/preferences/"
+STOPS = "raftd/stops/"
 
 # The name of a node follows these.
 DRAINED = "raftd/drained/"

@@ -1,4 +1,5 @@
-"""Preferred hosts: `order` ranks hosts before a start, and `should_return` decides on failback.
+"""Preferred hosts: `order` ranks hosts before a start, `spreading_order` ranks the standbys in a
+drain, and `should_return` decides on failback.
 
 Preferences do not affect the lock, so a mistake can cause an interruption, but never split-brain.
 """
@@ -6,11 +7,12 @@ Preferences do not affect the lock, so a mistake can cause an interruption, but 
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from raftd.workloads import services, stored_json
-from raftd.workloads.services import AGENT_STOPPED, Candidate, Move
+from raftd.workloads.services import AGENT_STOPPED, WAS_STOPPED, Candidate, Move
 from raftd.workloads.status import QueueStatus
 
 
@@ -57,12 +59,32 @@ def last_holder(holder: Stored | None, service: Stored | None) -> str | None:
     move = services.decode(Move(), service.value if service else "")
     if move.node:
         return move.node
-    return move.before if move.reason == AGENT_STOPPED else None
+    return move.before if move.reason in {AGENT_STOPPED, WAS_STOPPED} else None
 
 
 def order(preference: Preference, last: str | None) -> tuple[str, ...]:
     """Return the `order` for services.choose: the preferred nodes, or else the last holder."""
     return preference.nodes or ((last,) if last else ())
+
+
+def count_sets(queues: Mapping[str, Sequence[Candidate]], moves: Mapping[str, str]) -> Counter[str]:
+    """Return how many sets each node runs, or will run after the requested `moves`."""
+    sets: Counter[str] = Counter()
+    for unit, (holder, *_) in queues.items():
+        if unit in moves:
+            sets[moves[unit]] += 1
+        elif holder.works and holder.status is not QueueStatus.STOPPED:
+            sets[holder.node] += 1
+    return sets
+
+
+def spreading_order(
+    preference: Preference, standbys: Iterable[Candidate], sets: Counter[str]
+) -> tuple[str, ...]:
+    """Return the `order` for services.choose in a drain: the preferred nodes, and then the nodes
+    with the fewest `sets`."""
+    nodes = [standby.node for standby in standbys]
+    return (*preference.nodes, *sorted(nodes, key=lambda node: sets[node]))
 
 
 def should_return(

@@ -21,6 +21,7 @@ ASKED, TAKEN, SAVED, RESUMING = "asked", "taken", "saved", "resuming"
 # The reasons of a move, which are stored. Any other text describes how the set has failed.
 FIRST_START = "first start"
 WAS_MOVED = "an administrator has moved it"
+WAS_STOPPED = "an administrator has stopped it"
 WAS_DRAINED = "its node is drained"
 AGENT_STOPPED = "its agent was stopped"
 WATCHDOG_DAEMON_STOPPED = "its fence keeper was stopped"
@@ -28,7 +29,15 @@ RETURNED = "it has returned to a preferred host"
 UNRECORDED = "it lost the lock without recording why"
 FAILED_CHECK = "has failed (check: "
 """The beginning of the reason if the health check has stopped a service."""
-_PLANNED = {FIRST_START, WAS_MOVED, WAS_DRAINED, AGENT_STOPPED, WATCHDOG_DAEMON_STOPPED, RETURNED}
+_PLANNED = {
+    FIRST_START,
+    WAS_MOVED,
+    WAS_STOPPED,
+    WAS_DRAINED,
+    AGENT_STOPPED,
+    WATCHDOG_DAEMON_STOPPED,
+    RETURNED,
+}
 
 FLAP_COUNT, FLAP_WINDOW_S = 3, 300
 """A set is flapping if its health check has stopped it this often within this time."""

@@ -21,6 +21,8 @@ class QueueStatus(StrEnum):
     RUNS = "runs"
     AILING = "runs, but its check fails"
     UNFIT = "its check fails"
+    STOPPED = "is stopped"
+    """The host has the lock and could start the set, but an administrator has stopped the set."""
     HELD = "is held"
     HELD_STOPPED = "is held, and stopped"
     HELD_SILENT = "is held, and its agent is silent"
@@ -61,7 +63,8 @@ class QueueStatus(StrEnum):
     @property
     def works(self) -> bool:
         """Whether the host runs this set, or could run it as far as is known."""
-        return self.is_held or self in {QueueStatus.RUNS, QueueStatus.WAITS, QueueStatus.BLOCKED}
+        is_eligible = self in {QueueStatus.WAITS, QueueStatus.STOPPED, QueueStatus.BLOCKED}
+        return is_eligible or self is QueueStatus.RUNS or self.is_held
 
     @property
     def has_failed(self) -> bool:

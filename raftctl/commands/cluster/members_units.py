@@ -66,7 +66,7 @@ def pending_failovers(connection: NodeConnection) -> Holders:
     for unit, queue in sorted(queues.items()):
         holder, *standbys = queue
         seems_dead = holder.node not in answering or Service(queue, {}).is_left_over
-        if not seems_dead or holder.status.is_held:  # Maintenance mode disables failover.
+        if not seems_dead or holder.status.is_held or holder.status is QueueStatus.STOPPED:
             continue
         if any(standby.works and standby.node in answering for standby in standbys):
             pending[unit] = holder
@@ -145,7 +145,7 @@ def _ask(connection: NodeConnection, node: str, answering: set[str]) -> list[str
     targets = {}
     for unit, (holder, *_) in cluster.units.items():
         target = cluster.next(unit)
-        if holder.node != node or cluster.is_held(unit) or target is None:
+        if holder.node != node or cluster.is_held(unit) or unit in cluster.stops or target is None:
             continue
         if target.works and target.node in answering and target.node not in cluster.drained:
             targets[unit] = target.node
@@ -199,6 +199,8 @@ def describe(node: str, units: Holders, *, is_removed: bool) -> list[str]:
 
 
 def _message(unit: str, holder: Candidate, node: str, *, is_removed: bool) -> str:
+    if holder.status is QueueStatus.STOPPED:
+        return f"{unit} stays stopped"
     if holder.node != node:
         return f"{unit} has moved to {holder.node}"
     if holder.status.is_held:

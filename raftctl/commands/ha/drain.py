@@ -232,7 +232,8 @@ def _move_units(
 
     def final_holders(cluster: Survey) -> list[tuple[str, Candidate]] | None:
         """Return each service with its holder, or None while a switchover is in progress."""
-        holders = [(unit, cluster.units[unit][0]) for unit in leaving if unit in cluster.units]
+        active = [unit for unit in leaving if not cluster.is_stopped(unit)]
+        holders = [(unit, cluster.units[unit][0]) for unit in active if unit in cluster.units]
         eviction.poll(cluster, leaving)
         for unit, holder in holders:
             if unit not in eviction.staying and _is_moving(cluster, unit, holder, who):

@@ -95,6 +95,8 @@ def _examine(connection: NodeConnection, node: str, had: Collection[str]) -> Ver
     reasons, holders, is_moving = [], [], False
     for unit in sorted({*found.units, *moves.keys() - parts}):
         queue = found.units.get(unit, [])
+        if found.is_stopped(unit):
+            continue
         if unit not in had and not _involves(node, queue, moves.get(unit, "")):
             continue
         own = {e.lease: reports.get(report_of(unit, e.lease), agents.Report()) for e in queue}

@@ -53,6 +53,7 @@ def choose(
     ready = {member.name for member in status.members if not member.why_not_ready}
     drained = set(below(connection, DRAINED, stale=True))
     orders = below(connection, PREFERENCES, stale=True)
+    sets = preferences.count_sets(queues, below(connection, MOVES, stale=True))
     targets = {}
     doubtful = []
     obstacles = []
@@ -61,10 +62,12 @@ def choose(
         if not faults or holder.node != node or not holder.status.is_running:
             continue
         suitable = [each for each in standbys if each.node in ready and each.node not in faults]
-        order = preferences.decode(orders.get(unit, "")).nodes
+        preference = preferences.decode(orders.get(unit, ""))
+        order = preferences.spreading_order(preference, suitable, sets)
         best = services.choose(suitable, None, drained, order)
         if best is not None and best.status is QueueStatus.WAITS and best.node not in drained:
             targets[unit] = best.node
+            sets[best.node] += 1
             continue
         doubtful += [(unit, standby) for standby in faults]
         by_lease = {each.lease: reports.report(unit, each.node) for each in queues[unit]}

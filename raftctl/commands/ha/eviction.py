@@ -96,7 +96,7 @@ class Eviction:
     def _has_open_lease(self, cluster: Survey, unit: str) -> bool:
         """Return whether the node holds the unit with a lease that `poll` has not closed."""
         holder = cluster.runs(unit)
-        if holder is None or holder.node != self._node:
+        if holder is None or holder.node != self._node or cluster.is_stopped(unit):
             return False
         return holder.lease not in self._closed
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from raftctl.commands.ha import units_prefer
+from raftctl.commands.ha import units_prefer, units_stop
 from raftctl.commands.ha.units_forget import forget
 from raftctl.commands.ha.units_hold import hold, resume
 from raftctl.commands.ha.units_move import move
@@ -27,6 +27,7 @@ from raftd.workloads.status import VETOED, QueueStatus
 
 _HEADS = (Column("UNIT"), Column("NODE"), Column("STATE"), Column("SINCE"), Column("NEXT"))
 _NO_AGENT = "no agent"
+_STOPPED = "stopped"
 _VETOED = f"{QueueStatus.CANNOT_START}{VETOED}see below"
 _EXAMPLES = """
 raftctl units
@@ -63,7 +64,7 @@ def units(ctx: click.Context) -> None:
     contact = Contact(connection)
     failed = _causes(contact.status, "agent-failed")  # such an agent is in no queue
     down = _causes(contact.status, "service-down")
-    names = sorted({*found.units, *failed})
+    names = sorted({*found.units, *failed, *found.stops})
     printer = connection.printer
     if connection.json:
         for name in names:
@@ -78,8 +79,12 @@ def units(ctx: click.Context) -> None:
                 hints.append(f"{name}: {cause}")
         for name, cause in _causes(contact.status, "preflight-failed").items():
             hints.append(f"{name}: {cause}")
-        hints += [hint for name in sorted(found.units) for hint in _hints(name, found, contact)]
+        for name, cause in _causes(contact.status, "service-not-stopped").items():
+            hints.append(f"{name}: {cause}")
+        for name in sorted(found.units.keys() - found.stops.keys()):
+            hints += _hints(name, found, contact)
         printer.lines(printer.paint(text.clean(hint), "bad") for hint in hints)
+        printer.lines(text.clean(units_stop.describe(name, found)) for name in sorted(found.stops))
     elif down:
         printer.lines(text.clean(f"{name}: {cause}") for name, cause in down.items())
     else:
@@ -92,6 +97,8 @@ units.add_command(units_prefer.prefer)
 units.add_command(reset_failed)
 units.add_command(forget)
 units.add_command(move)
+units.add_command(units_stop.stop)
+units.add_command(units_stop.start)
 
 
 def _causes(status: ClusterStatus, code: str) -> dict[str, str]:
@@ -140,6 +147,9 @@ def _standby_hints(name: str, standby: Candidate, contact: Contact) -> Iterator[
 
 
 def _row(name: str, found: Survey, contact: Contact) -> list[Cell]:
+    if found.is_stopped(name):
+        since = words.moment(found.stops[name].time_ms)
+        return [Cell(name), Cell("-"), Cell(_STOPPED), Cell(since), Cell("-")]
     if name not in found.units:
         return [Cell(name), Cell("-"), Cell(_NO_AGENT, "bad"), Cell("-"), Cell("nobody", "bad")]
     holder = found.units[name][0]
@@ -195,6 +205,10 @@ def _as_json(name: str, cluster: Survey, contact: Contact) -> dict[str, Any]:
         successor = cluster.next(name)
         if successor is not None:
             fields["next"] = successor.node
+    if cluster.is_stopped(name):
+        fields |= {"node": "", "state": _STOPPED, "confirmed": True, "next": None}
+        fields["since_ms"] = cluster.stops[name].time_ms
+    fields["stopped"] = units_stop.as_json(name, cluster)
     fields["held"] = cluster.is_held(name)
     fields["preference"] = units_prefer.as_json(cluster.preference(name))
     standbys = cluster.units.get(name, [])[1:]

@@ -16,7 +16,7 @@ from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing.completion import complete_units
 from raftctl.parsing.options import Command, pass_connection
 from raftd.client import calls
-from raftd.client.values import Delete, Put
+from raftd.client.values import Compare, Delete, Put
 from raftd.ha.base import text
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure, refuse
@@ -24,7 +24,7 @@ from raftd.ha.cluster import conditional, records, survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.systemd.unit import service_for
 from raftd.workloads import agents, services
-from raftd.workloads.keys import AGENTS, HOLDS, RESUMES, place_of
+from raftd.workloads.keys import AGENTS, HOLDS, RESUMES, STOPS, place_of
 from raftd.workloads.services import ASKED, RESUMING, SAVED, Hold
 from raftd.workloads.set_records import SetRecord
 from raftd.workloads.status import QueueStatus
@@ -45,7 +45,8 @@ def hold(connection: CommandConnection, unit: str) -> None:
 
     Until you run `raftctl units resume`, raftd does not start, stop or move UNIT. No other host
     starts UNIT, even if raftd or the whole host is down. You can stop and start UNIT on its current
-    host with systemctl. `raftctl units` shows the service as held.
+    host with systemctl. `raftctl units` shows the service as held. The exit status is 6 after
+    `raftctl units stop`.
     """
     name = survey.unit_named(connection, unit)
     asked = _read(connection, name) or _ask(connection, name)
@@ -89,7 +90,7 @@ def resume(connection: CommandConnection, unit: str, force: bool) -> None:
     """
     name = survey.unit_named(connection, unit)
     found = _read(connection, name)
-    node = found.node if found else _awaited_holder(connection, name, force=force)
+    node = found.node if found else awaited_holder(connection, name, force=force)
     if not node:
         _print(connection, name, _holder(connection, name), f"{name} is not held", held=False)
         return
@@ -133,7 +134,7 @@ def _holder(connection: CommandConnection, name: str) -> str:
     return survey.queue_of(name, survey.units(connection))[0].node
 
 
-def _awaited_holder(connection: CommandConnection, name: str, *, force: bool) -> str:
+def awaited_holder(connection: CommandConnection, name: str, *, force: bool) -> str:
     """Return the node with a hold from before a restore. Without `force`, raise Failure for it."""
     for report in map(agents.decode, below(connection, f"{AGENTS}{name}/").values()):
         if report.awaited_holder:
@@ -144,15 +145,20 @@ def _awaited_holder(connection: CommandConnection, name: str, *, force: bool) ->
 
 
 def _ask(connection: CommandConnection, name: str) -> Hold:
-    _awaited_holder(connection, name, force=False)
+    awaited_holder(connection, name, force=False)
     holder = survey.queue_of(name, survey.units(connection))[0]
     node = holder.node
     if holder.is_vetoed and records.read(connection, name).is_contested_for(node):
         # Maintenance mode would open the guard on a host that must not start the set.
         refuse(f"{name} cannot be held on {node}, where it {holder.state}")
     asked = Hold(node, ASKED, connection.do(calls.grant(_TTL_S)).id, int(time.time() * 1000))
-    if _replace(connection, name, None, asked):
+    request = Put(HOLDS + name, services.encode(asked), lease=asked.lease)
+    is_first = Compare(HOLDS + name, absent=True)
+    # Maintenance mode opens the guard, so the set could run although its stop was confirmed.
+    is_not_stopped = Compare(STOPS + name, absent=True)
+    if conditional.write(connection, {}, request, only_if=[is_first, is_not_stopped]):
         return asked
+    survey.refuse_if_stopped(name, below(connection, STOPS))
     return _read(connection, name) or asked  # another administrator was faster
 
 
@@ -176,11 +182,10 @@ def _read(connection: CommandConnection, name: str) -> Hold | None:
     return found
 
 
-def _replace(connection: CommandConnection, name: str, old: Hold | None, new: Hold | None) -> bool:
+def _replace(connection: CommandConnection, name: str, old: Hold, new: Hold | None) -> bool:
     key = f"{HOLDS}{name}"
-    old_value = None if old is None else services.encode(old)
     change = Delete(key) if new is None else Put(key, services.encode(new), lease=new.lease)
-    return conditional.write_if_value(connection, old_value, change)
+    return conditional.write_if_value(connection, services.encode(old), change)
 
 
 def _wait(connection: CommandConnection, name: str, is_done: Callable[[Hold], bool]) -> Hold | None:

@@ -42,6 +42,7 @@ def move(connection: CommandConnection, unit: str, member: str) -> None:
     """
     name, node = survey.unit_named(connection, unit), member
     found = Survey(connection)
+    survey.refuse_if_stopped(name, found.stops)
     before = survey.queue_of(name, found.units)[0].node
     eviction = Eviction(connection, before, node)
     if before != node:
@@ -134,6 +135,7 @@ def _wait(
             raise
 
     def runs(found: Survey) -> bool | None:
+        survey.refuse_if_stopped(name, found.stops)
         holder = next(iter(found.units.get(name, ())), None)
         if holder is not None:
             _check_movable(found, name)

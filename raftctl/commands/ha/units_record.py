@@ -164,7 +164,7 @@ class _Hosts:
             if (is_active or is_starting) and holder.node != node:
                 refuse(
                     f"{self._unit} is active on {holder.node}, so that host has the current data."
-                    " To move the data, first stop the service and its agent there"
+                    f" To move the data, first run `raftctl units stop {quote(self._unit)}`"
                 )
         hazards = old.needs.unaccepted(claim.in_use)
         if hazards and not old.is_claim_unknown:

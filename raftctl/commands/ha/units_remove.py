@@ -35,13 +35,14 @@ def remove(connection: CommandConnection, unit: str, dry_run: bool) -> None:
     of `raftctl units add` unless you have edited them. It never starts or enables the service. If
     UNIT is not set up on this host, it only ends the warning that the host lacks UNIT.
 
-    A floating address first moves to a standby. Remove a service from its standbys first, or move
-    it away with `raftctl units move`. The last host also deletes the cluster's records of UNIT.
-    The command needs a quorum, unless this host's node reports that it has been removed.
+    To remove UNIT from all hosts, first run `raftctl units stop`. The last host also deletes the
+    cluster's records of UNIT. To remove only the holder of a service, first run `raftctl units
+    move`. A floating address moves to a standby automatically. The command needs a quorum, unless
+    this host's node reports that it has been removed.
 
-    The exit status is 6 in maintenance mode, on a service's holder that still has standbys, and if
-    this host could afterwards start the service or its address, or mount its disk, beside another
-    holder.
+    The exit status is 6 in maintenance mode, on the holder of a running service that has standbys,
+    and if this host could afterwards start the service or its address, or mount its disk, beside
+    another holder.
     """
     found: dict[str, Any] = {"unit": unit, "changed": False, "dry_run": dry_run}
     found |= {"deleted": [], "kept": [], "disabled": [], "remaining": [], "warnings": []}
@@ -79,11 +80,12 @@ def remove(connection: CommandConnection, unit: str, dry_run: bool) -> None:
         "warnings": warnings,
     }
     step = ""
+    absent = [*removal.unreachable, *removal.absent_hosts]
     if dry_run:
         step = "run the command without --dry-run"
     elif not removal.is_member:
         warnings.append(f"do not start {name} on this host while the cluster runs it")
-    elif others := [*found["remaining"][1:], *removal.unreachable, *found["remaining"][:1]]:
+    elif others := [*found["remaining"][1:], *absent, *found["remaining"][:1]]:
         step = (
             f"to end the failover, run the same command on {', then '.join(dict.fromkeys(others))}"
         )

@@ -240,6 +240,10 @@ def next_step(plan: Plan, outcome: Mapping[str, Any], status: ClusterStatus) -> 
         return f"run {same} on {hosts}"
 
     name = ip_of(outcome["unit"]) or outcome["unit"].removesuffix(".service")
+    if any(host["state"] == QueueStatus.STOPPED for host in outcome["hosts"]):
+        return (
+            f"the set is stopped on all hosts: to start it, run `raftctl units start {quote(name)}`"
+        )
     is_ready = plan.changes and not outcome["differences"] and not _fails(outcome["preflight"])
     for standby in outcome["hosts"][1:]:
         if is_ready and standby["state"] == QueueStatus.WAITS:

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from raftctl.commands.ha import units_prefer
+from raftctl.commands.ha import units_prefer, units_stop
 from raftctl.diagnosis import failback
 from raftctl.diagnosis.contact import Contact
 from raftctl.diagnosis.explain import moves
@@ -68,6 +68,8 @@ def show(connection: CommandConnection, unit: str) -> None:
         if candidates:
             hints += Contact(connection).hints(name, candidates[0].node)
         hints += failback.hints(name, cluster)
+        if name in cluster.stops:
+            hints.append(units_stop.describe(name, cluster))
         found["preference"] = units_prefer.as_json(preference)
         found["hosts"] = _hosts(connection, name, list(candidates))
         if candidates and not candidates[0].status.is_held:

@@ -63,7 +63,8 @@ def status(connection: CommandConnection, checks: bool) -> int:
 
     \b
     0  ok        there are no findings (see `raftctl doctor`) other than
-                 muted warnings; the line also lists drained nodes
+                 muted warnings; the line also lists drained nodes and
+                 stopped services
     1  warning   the cluster accepts writes, but there is a problem with a
                  member, a service, a job, a reboot or a backup
     2  critical  the cluster does not accept writes (even briefly, during a

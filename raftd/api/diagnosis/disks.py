@@ -39,7 +39,8 @@ def findings(
     cause, command = _outage(name, disk)
     yield finding("replica-stale", name, cause, command, involved=_listed_hosts(disk))
     for unit in users:
-        if not units[unit].says_it_runs and not units[unit].is_held:
+        service = units[unit]
+        if not (service.says_it_runs or service.is_held or service.stop):
             yield finding("service-down", unit, f"the service is down: {cause}", command)
 
 

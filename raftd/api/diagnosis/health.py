@@ -58,6 +58,7 @@ class ClusterHealth:
             findings = [*status.findings, *rules.findings(workloads, status, self.now_ms())]
             findings += missing_setup.findings(workloads, inventories)
             findings = list(rules.mark_muted(findings, workloads, agreed_ms(status, self.now_ms())))
+            status = msgspec.structs.replace(status, stopped_units=rules.stopped_units(workloads))
         return msgspec.structs.replace(status, findings=ordered(findings, status.node))
 
     def now_ms(self) -> int:

@@ -15,7 +15,7 @@ from raftd.api.kv.store import Store
 from raftd.api.leases.locks import Locks
 from raftd.errors import CallFailed
 from raftd.state_machine.kv.queries import Event, Item
-from raftd.workloads import agents, host_records, jobs, keys, mutes, reboots, services
+from raftd.workloads import agents, host_records, jobs, keys, mutes, reboots, services, stops
 from raftd.workloads.condition import Service
 from raftd.workloads.disks import Disk, decode_all
 from raftd.workloads.host_records import JobHost
@@ -74,8 +74,9 @@ class WorkloadReader:
 
         With `failovers`, also look up when each unit last failed over, at one query per unit."""
         self._boots, records, muted = await self._below_each(keys.BOOTS, keys.DISKS, keys.MUTES)
-        moves = await self._below(keys.SERVICES)
-        units = await self._units(moves, failovers=failovers)
+        moves, stop_requests = await self._below_each(keys.SERVICES, keys.STOPS)
+        stopped = stops.decode_all(_texts(stop_requests))
+        units = await self._units(moves, stopped, failovers=failovers)
         job_keys, host_keys = await self._below_each(keys.JOBS, keys.JOB_HOSTS)
         runs = await self._jobs(job_keys)
         turn = await self._turn()
@@ -97,9 +98,11 @@ class WorkloadReader:
         set_keys = {_text(item.key): item for item in items}
         return workloads._replace(set_keys=set_keys, blocked_reboots=_texts(blocked))
 
-    async def _units(self, moves: Mapping[str, Item], *, failovers: bool) -> dict[str, Service]:
+    async def _units(
+        self, moves: Mapping[str, Item], stopped: Mapping[str, stops.Stop], *, failovers: bool
+    ) -> dict[str, Service]:
         queues = await self._queues()
-        queues |= {name: [] for name in moves if name and name not in queues}
+        queues |= {name: [] for name in [*moves, *stopped] if name and name not in queues}
         if not queues:
             return {}
         reports, flaps = await self._below_each(keys.AGENTS, keys.FLAPS)
@@ -109,7 +112,8 @@ class WorkloadReader:
         for name, queue in sorted(queues.items()):
             if not services.is_only_part(queue):
                 move = moves.get(name) if failovers else None
-                units[name] = await self._service(name, queue, reports, move)
+                service = await self._service(name, queue, reports, move)
+                units[name] = service._replace(stop=stopped.get(name))
         return units
 
     async def _queues(self) -> dict[str, list[Candidate]]:

@@ -20,7 +20,7 @@ from raftd.api.diagnosis import (
 from raftd.api.diagnosis.reading import Workloads
 from raftd.findings import CLUSTER, Finding, finding
 from raftd.quantities import duration
-from raftd.reports import ClusterStatus
+from raftd.reports import ClusterStatus, StoppedUnit
 from raftd.workloads import reboots, set_records
 from raftd.workloads.keys import REBOOT
 
@@ -51,6 +51,16 @@ def mark_muted(causes: list[Finding], workloads: Workloads, now_ms: int) -> Iter
         is_covered = any(mute.covers(cause.code, cause.severity, cause.subject) for mute in current)
         is_muted = is_covered and not cause.never_muted
         yield replace(cause, muted=is_muted)
+
+
+def stopped_units(workloads: Workloads) -> tuple[StoppedUnit, ...]:
+    """Return the services that an administrator has stopped, which cause no finding."""
+    stopped = []
+    for unit, service in workloads.units.items():
+        if (stop := service.stop) is not None:
+            is_in_effect = stop.is_in_effect(next(iter(service.candidates), None))
+            stopped.append(StoppedUnit(unit, stop.by, stop.time_ms, is_in_effect))
+    return tuple(stopped)
 
 
 def _disks_of(unit: str, workloads: Workloads) -> list[str]:

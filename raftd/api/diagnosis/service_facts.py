@@ -50,12 +50,12 @@ class ServiceFacts(NamedTuple):
 
     @property
     def has_working_holder(self) -> bool:
-        """Whether an agent of this service has the lock, and the service is not down."""
-        return not self.is_down and self.condition is not Condition.PART
+        """Whether an agent of this service has the lock, and the service is not down or stopped."""
+        return not self.is_down and self.condition not in {Condition.PART, Condition.STOPPED}
 
     @property
     def holder(self) -> Candidate:
-        """The first candidate, which exists unless the condition is ABANDONED."""
+        """The first candidate, which exists unless the condition is ABANDONED or STOPPED."""
         return self.service.candidates[0]
 
     @property

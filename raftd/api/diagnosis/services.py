@@ -10,11 +10,12 @@ from msgspec.structs import replace
 from raftd.api.diagnosis.service_facts import SHOW_FENCES, ServiceFacts, describe, joined_members
 from raftd.findings import CRITICAL, Finding, by_host, finding
 from raftd.quantities import duration
-from raftd.workloads import agents
+from raftd.workloads import agents, vetoes
 from raftd.workloads.agents import CLAIMING, FENCE_MISSING
-from raftd.workloads.condition import Condition
+from raftd.workloads.condition import DOWN_MS, Condition
 from raftd.workloads.services import FLAP_COUNT, FLAP_WINDOW_S, Candidate
 from raftd.workloads.status import QueueStatus
+from raftd.workloads.stops import Stop
 
 
 def findings(facts: ServiceFacts) -> Iterator[Finding]:
@@ -22,7 +23,10 @@ def findings(facts: ServiceFacts) -> Iterator[Finding]:
         yield _down(facts)
     if facts.service.is_held:
         yield _held(facts)
-    yield from _flapping(facts)
+    if facts.service.stop is None:
+        yield from _flapping(facts)
+    else:
+        yield from _not_stopped(facts, facts.service.stop)
     yield from _failed_notifications(facts)
     yield from _failed_side_jobs(facts)
     if not facts.has_working_holder:
@@ -99,6 +103,26 @@ def _held(facts: ServiceFacts) -> Finding:
     )
     command = f"raftctl units resume {facts.quoted_unit}"
     return finding("service-held", facts.unit, cause, command, involved=[node])
+
+
+def _not_stopped(facts: ServiceFacts, stop: Stop) -> Iterator[Finding]:
+    """Report a service that is, or may be, still active after `raftctl units stop`."""
+    request = f"{stop.by} has stopped the service, but"
+    holder = next(iter(facts.service.candidates), None)
+    claim = facts.record.claim
+    if stop.is_in_effect(holder) and claim.in_use:
+        cause = f"{request} {claim.node} has not released {vetoes.describe(claim.in_use)}"
+        command = f"raftctl units record {facts.quoted_unit}"
+        yield finding("service-not-stopped", facts.unit, cause, command)
+    if holder is None or stop.is_in_effect(holder):
+        return
+    is_overdue = abs(facts.now_ms - stop.time_ms) > DOWN_MS
+    if is_overdue or stop.confirmed or holder.status is QueueStatus.STUCK:
+        cause = f"{request} it may still be active; {_describe_states(facts, [holder])}"
+        if facts.holder_report.phase and not facts.holder_report.machine:
+            cause += ". That agent is from raftd 0.7, and ignores the request: upgrade raftd there"
+        command = _show_agent_journal(facts)
+        yield finding("service-not-stopped", facts.unit, cause, command, holder.node)
 
 
 def _slow(facts: ServiceFacts) -> Finding:

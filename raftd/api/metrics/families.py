@@ -40,6 +40,7 @@ HELP = {
     "process_resident_memory_bytes": "Resident memory.",
     "units": "Number of elected services.",
     "unit_running": "Whether the service is running on any host.",
+    "unit_stopped": "Whether an administrator has stopped the service on all hosts.",
     "unit_holder": "1 for the member that holds the lock of the service.",
     "unit_standbys": "Number of standby hosts on which the service has not failed.",
     "unit_failover_timestamp_seconds": "Unix time of the last move, or 0 if it was planned.",

@@ -132,6 +132,7 @@ def _add_workloads(
             is_running |= condition is Condition.HELD and holder.status is QueueStatus.HELD
         waiting = {each.node for each in service.standbys if each.works}
         samples.add("unit_running", is_running, unit=unit)
+        samples.add("unit_stopped", service.stop is not None, unit=unit)
         samples.add("unit_standbys", len(waiting), unit=unit)
         samples.add("unit_failover_timestamp_seconds", service.failover_ms / 1000, unit=unit)
     for name, stored in workloads.disks.items():

@@ -29,6 +29,7 @@ I/O. The other modules fall into these groups:
   set was in service. `former_locks` releases the locks of units that have left the set.
 * **Placement.** `maintenance_mode` keeps a set on its host, and `failback` brings it back.
   `flapping` slows down the moves that a health check causes. `remote_hold` outlasts a restore.
+  `stop_request` keeps a set stopped on all hosts, and `spreading` chooses the standby in a drain.
   `isolation` gives up a failing set although the local node cannot write, with `standby_calls`.
 * **Settings.** `valid_settings` keeps the last valid settings when the file becomes invalid.
 

@@ -23,6 +23,7 @@ from raftd.ha.agent.run_log import RunLog
 from raftd.ha.agent.shared_queries import SharedQueries
 from raftd.ha.agent.start_blockers import StartBlockers
 from raftd.ha.agent.states import Event, Interrupt, State, after
+from raftd.ha.agent.stop_request import StopRequest
 from raftd.ha.agent.tenure import STEP_S, Tenure
 from raftd.ha.base.background import PeriodicTask
 from raftd.ha.base.failure import Failure
@@ -71,6 +72,7 @@ class Agent:
         queue.observe_calls(self._calls.record)
         self._queries = SharedQueries(queue, host, files)
         self.maintenance_mode = MaintenanceMode(queue, self.tenure)
+        self.stop_request = StopRequest(queue)
         self.eligibility = Eligibility()
         self.history = CheckHistory(settings, queue, files)
         self.crash_limit = settings.crashes
@@ -313,7 +315,7 @@ class Agent:
             self.notifications.poll()
 
     def poll_requests(self, place: QueuePlace) -> bool:
-        """Return whether there may be a hold, a move request or a drain for this host.
+        """Return whether there may be a hold, a move, a stop or a drain for this host.
 
         While calls are failing, the agent does not use the result of another agent's query, because
         only a call of its own tells `CallLog` that the node works again."""

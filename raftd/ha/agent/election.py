@@ -24,6 +24,7 @@ from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.local.settings import path_of
 from raftd.ha.local.turns import MOVE, RELOAD
+from raftd.workloads.services import WAS_STOPPED
 from raftd.workloads.status import QueueStatus
 
 CONFIRM_TIMEOUT_S = 10.0
@@ -204,7 +205,7 @@ class Election:
     # ---- WAITING and EVICTING
 
     def _wait(self) -> Event:
-        """Stand by until this host has the lock, must stop its set, or must leave the queue."""
+        """Stand by until this host may use the lock, must stop its set, or must leave the queue."""
         agent = self._agent
         tenure = self._tenure
         place = self._place
@@ -221,7 +222,8 @@ class Election:
                 agent.poll_hold(place)
             if tenure.hold:
                 return Event.HOLD_SAVED
-            if tenure.has_lock:
+            keeps_lock_unused = tenure.has_lock
+            if tenure.has_lock and not self._must_stay_stopped():
                 return self._accept_lock()
             self._poll_set()
             if tenure.must_stop or (tenure.may_be_running and place.is_behind_holder):
@@ -231,17 +233,27 @@ class Election:
             if not tenure.may_be_running and tenure.margins != tenure.wanted:
                 ttl_s = tenure.wanted.ttl_s
                 raise Interrupt(Event.LOST, f"rejoining the queue with a TTL of {ttl_s:g} s")
-            if place.waiting != reported_position:
+            if keeps_lock_unused and agent.stop_request.exists:
+                description = agent.stop_request.description
+                self._host.report_status(f"not starting {self._name}: {description}")
+            elif place.waiting != reported_position:
                 reported_position = place.waiting
                 self._host.report_status(self._describe_holder())
             agent.reload_if_requested()
             self._leave_if_unplaced(placed_by)
             recovery.poll(place)
-            self._stand_by(failback)
+            self._stand_by(failback, keeps_lock_unused=keeps_lock_unused)
+
+    def _must_stay_stopped(self) -> bool:
+        """Return whether `raftctl units stop` keeps this host from using the lock that it has. A set
+        that is running here is left to the holder's states, which stop it in an orderly way."""
+        tenure = self._tenure
+        return not tenure.may_be_running and self._agent.stop_request.forbids_start(tenure.lease)
 
     def _leave_if_unplaced(self, placed_by: float) -> None:
-        """Give up a resumed lease that blocks a standby. A node that cannot write renews the lease
-        of a former holder, but cannot confirm its lock to the new agent process."""
+        """Give up a lease that blocks a standby, because the local node cannot write. Such a node
+        renews the lease of a former holder, but cannot confirm its lock to the new agent process.
+        It also does not learn that an administrator has started a stopped set."""
         is_unplaced = not self._place.is_behind_holder and self._host.now() >= placed_by
         if not is_unplaced or self._tenure.may_be_running:
             return
@@ -257,17 +269,19 @@ class Election:
             return Event.INTRUDED
         return Event.GRANTED
 
-    def _stand_by(self, failback: Failback) -> None:
-        """Publish this host's status and report, and wait briefly for the lock."""
+    def _stand_by(self, failback: Failback, *, keeps_lock_unused: bool) -> None:
+        """Publish this host's status and report, and wait briefly for the lock or for a start."""
         agent = self._agent
         place = self._place
-        is_standby = place.is_behind_holder
+        is_stopped = keeps_lock_unused and agent.stop_request.exists
+        is_standby = place.is_behind_holder or is_stopped
         if is_standby:
             agent.update_blockers(agent.wait)
         agent.poll_commands()
-        agent.publish_status(agent.queue_status)
+        shows_stop = is_stopped and agent.queue_status == QueueStatus.WAITS
+        agent.publish_status(QueueStatus.STOPPED if shows_stop else agent.queue_status)
         if is_standby:
-            reason = f"{place.waiting} ahead in the queue (own status: {agent.queue_status})"
+            reason = f"{place.waiting or 0} ahead in the queue (own status: {agent.queue_status})"
             self._host.debug(f"not taking the set: {reason}", "decision")
             is_broken = agent.eligibility.is_broken
             if agent.preflight is not None:
@@ -285,8 +299,12 @@ class Election:
             seconds = STEP_S
         else:
             seconds = POLL_S
+        seconds = self._tenure.limit_wait(seconds)
         with suppress(LeaseLost):  # `renew` reports it
-            place.wait_for_lock(self._tenure.limit_wait(seconds))
+            if keeps_lock_unused:
+                place.wait_for_loss(seconds)
+            else:
+                place.wait_for_lock(seconds)
         self._host.pause(0)
 
     def _finish_handover(self) -> None:
@@ -362,7 +380,7 @@ class Election:
         self._agent.stop(kill_after_s)
         self._agent.release_claim(self._agent.wait)
         self._holder.record(why)
-        if why.event in FAILURES or why.reason == QueueStatus.AILING:
+        if why.event in FAILURES or why.reason in {QueueStatus.AILING, WAS_STOPPED}:
             self._skip_unready_standbys()  # not earlier, because a failed set must stop first
         self._has_lost_lock = why.event is Event.LOST and self._tenure.has_lock
         self._tenure.release()

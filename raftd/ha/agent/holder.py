@@ -23,7 +23,12 @@ from raftd.ha.local.crashes import Crashes
 from raftd.ha.local.notifications import START
 from raftd.ha.local.turns import MOVE
 from raftd.workloads.run_notes import LAPSED
-from raftd.workloads.services import AGENT_STOPPED, UNRECORDED, WATCHDOG_DAEMON_STOPPED
+from raftd.workloads.services import (
+    AGENT_STOPPED,
+    UNRECORDED,
+    WAS_STOPPED,
+    WATCHDOG_DAEMON_STOPPED,
+)
 from raftd.workloads.status import QueueStatus
 
 STEADY_S = 5.0
@@ -336,7 +341,7 @@ class HolderStates:
             self._leave_in_isolation()
             return
 
-        # A healthy set needs no further calls unless there is a hold, a move request or a drain.
+        # A healthy set needs no further calls unless there is a hold, a move, a stop or a drain.
         if is_healthy and not self._failure and not agent.poll_requests(place):
             return
 
@@ -348,6 +353,10 @@ class HolderStates:
 
         self._check_lease()
         with suppress(CallFailed):
+            # An administrator has stopped the set on all hosts.
+            if agent.stop_request.read():
+                message = f"stopping {self._name}: {agent.stop_request.description}"
+                raise Interrupt(Event.YIELDED, message, WAS_STOPPED)
             # Another host ranks higher, for example after a move request or a drain.
             self.switchover.yield_if_outranked(self._place, is_healthy=is_healthy)
             # The set is still active, but is in a crash loop or has lost its disk or a program.

@@ -78,6 +78,10 @@ class QueuePlace(AsyncLock):
         """Return whether this host has the lock within this time. Raises LeaseLost."""
         return run(self.acquire(seconds))
 
+    def wait_for_loss(self, seconds: float) -> None:
+        """Sleep for this long. Raises LeaseLost."""
+        run(self.wait(seconds))
+
     def confirm(self) -> float:
         """Return the lease's deadline. Raises LeaseLost if the set must be stopped."""
         run(self.check())

@@ -125,6 +125,10 @@ class Queue:
         by_unit = self._do(lease_calls.candidates(unit, stale=stale), needs_quorum=not stale)
         return by_unit.get(unit, [])
 
+    def all_candidates(self) -> dict[str, list[Candidate]]:
+        """Return the queue for the lock of each unit."""
+        return self._do(lease_calls.candidates(stale=True), needs_quorum=False)
+
     def get(self, key: str, *, stale: bool = True) -> Item | None:
         return self._do(calls.get(key, None, stale=stale), key, needs_quorum=not stale)
 

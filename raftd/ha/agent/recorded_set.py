@@ -235,12 +235,18 @@ class RecordedSet:
         """Record that this host no longer has the set. If the queue is empty, also delete the
         unit's history, its other hosts, and a record that protects nothing. Raises CallFailed.
 
-        Any other record stays for the hosts whose agents are only absent."""
+        Any other record stays for the hosts whose agents are only absent. So do all records of a
+        stopped set, until its last host has dropped it."""
         self.read()
         record = self.record
         hosts = keys.hosts_of(record.unit)
         if self._queue.get(hosts + self._claimant.node) is not None:
             self._queue.write(Delete(hosts + self._claimant.node))
+        stop_key = f"{keys.STOPS}{record.unit}"
+        if self._queue.get(stop_key) is not None:
+            if self._queue.keys(hosts):
+                return  # A host whose agent is only absent must not start the set when it returns.
+            self._queue.write(Delete(stop_key), only_if=[Compare(keys.UNITS + record.unit, held=0)])
         if record.protects_data and record.is_claim_unknown:
             return  # Without the history, the outdated claim would be valid again.
         if not (record.protects_data or record.needs.accepted or self._queue.candidates()):

@@ -16,10 +16,10 @@ from raftd.ha.base.wait import Wait
 from raftd.ha.local.files import Files
 from raftd.ha.local.host import Host
 from raftd.ha.local.systemctl import Systemctl
-from raftd.workloads.keys import DRAINED, HOLDS, MOVES
+from raftd.workloads.keys import DRAINED, HOLDS, MOVES, STOPS
 
 REQUESTS_S = 0.5
-"""The maximum age of the list of holds, moves and drains."""
+"""The maximum age of the list of holds, moves, stops and drains."""
 UNITS_S = 4.5
 """The maximum age of the list of systemd's units."""
 _LIST_UNITS = ("list-units", "--all", "--full", "--plain", "--no-legend")
@@ -30,16 +30,17 @@ class SharedQueries:
         self._queue = queue
         self._host = host
         self._files = files
-        self._moves_and_drains: list[str] = []
+        self._other_requests: list[str] = []
+        """The keys of all moves, stops and drains."""
         self.has_hold = False
         """The last result of `poll_requests` listed a hold of this unit."""
         self._revision = -1
-        """The store's revision just before `_moves_and_drains` was read."""
+        """The store's revision just before `_other_requests` was read."""
         self._states: list[str] = []
         """Each unit's line in systemd's list of units, as of the last `poll_units`."""
 
     def poll_requests(self, place: QueuePlace, *, force: bool = False) -> bool:
-        """Return whether there may be a hold or a move for this unit, or a drain of this node."""
+        """Return whether there may be a hold, move or stop of this unit, or a drain of this node."""
         queue = self._queue
         max_age_s = 0 if force else REQUESTS_S
         try:
@@ -48,17 +49,19 @@ class SharedQueries:
         except CallFailed:
             return True
         self.has_hold = f"{HOLDS}{queue.unit}" in keys
-        return self.has_hold or f"{MOVES}{queue.unit}" in keys or f"{DRAINED}{node}" in keys
+        own_keys = (f"{MOVES}{queue.unit}", f"{STOPS}{queue.unit}", f"{DRAINED}{node}")
+        return self.has_hold or any(key in keys for key in own_keys)
 
     def _requests(self) -> str:
-        """Return the keys of all holds, moves and drains, one on each line. If the store's revision
-        has not changed, that takes only one call."""
+        """Return the keys of all requests, one on each line. If the store's revision has not
+        changed, that takes only one call."""
         holds = self._queue.page(HOLDS)
         if holds.revision != self._revision:
-            self._moves_and_drains = [*self._queue.keys(MOVES), *self._queue.keys(DRAINED)]
+            prefixes = (MOVES, STOPS, DRAINED)
+            self._other_requests = [key for prefix in prefixes for key in self._queue.keys(prefix)]
             self._revision = holds.revision
         hold_keys = [item.key for item in holds.items]
-        return "\n".join(hold_keys + self._moves_and_drains)
+        return "\n".join(hold_keys + self._other_requests)
 
     def poll_units(self, units: Collection[str], wait: Wait) -> bool:
         """Return whether the state or job of one of the units has changed since the last call."""

@@ -33,7 +33,7 @@ class State(Enum):
     JOINING = auto()
     """Joins the queue for the lock, unless the host is already in it."""
     WAITING = auto()
-    """Waits for the lock as a standby."""
+    """Waits for the lock as a standby, or keeps it while an administrator has stopped the set."""
     EVICTING = auto()
     """Stops a set that is running without the lock, and stays in the queue."""
     CLAIMING = auto()
@@ -60,7 +60,7 @@ class Event(Enum):
     REFUSED = "the set or its settings are not safe"
     JOINED = "this host is in the queue for the lock"
     INTRUDED = "the set is running here without a confirmed lock"
-    GRANTED = "this host has the lock"
+    GRANTED = "this host has the lock, and the set is not stopped"
     CLEARED = "this host is eligible and has all locks, and the start guard is open"
     UP = "all units are running, and no required health check is pending"
     DOWN = "a unit is restarting, which is not a failure yet"

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from raftd.client.values import Delete, Item
-from raftd.ha.agent import flapping
+from raftd.ha.agent import flapping, spreading
 from raftd.ha.agent.agent import POLL_S, Agent
 from raftd.ha.agent.decisions import Successor
 from raftd.ha.agent.holder_health import HolderHealth
@@ -66,7 +66,10 @@ class Switchover:
         is_by_check = placement.request is None and successor.reason == QueueStatus.AILING
         if not self._prepare_move(successor, is_by_check=is_by_check, is_healthy=is_healthy):
             return
-        message = f"releasing the lock: this host leaves {agent.name} to {successor.node}"
+        node = successor.node
+        if is_healthy and placement.request is None:  # Only a drain moves such a set.
+            node = spreading.request_move(self._queue, placement) or node
+        message = f"releasing the lock: this host leaves {agent.name} to {node}"
         raise Interrupt(Event.YIELDED, message, successor.reason)
 
     def _finish_request(self, request: Item) -> None:

@@ -33,14 +33,14 @@ REMOTE_UID = 2**32 - 1
 """The uid recorded for all remote clients. No local user has it."""
 
 
-def who(uid: int | None, node: str | None, client: str | None = None) -> str:
+def who(uid: int | None, node: str | None, client: str | None = None, sudo_user: str = "") -> str:
     """Format a caller and its node as "alice@node1". Use the uid if it has no name on this host."""
     user = "" if uid is None or uid < 0 else _user(uid)  # -1: the writer is unknown
     if uid == REMOTE_UID:
         user = f"client:{client}" if client else "client"
     if not node:
         return user or "-"
-    return f"{user}@{node}"
+    return f"{user}@{node} (sudo from {sudo_user})" if sudo_user else f"{user}@{node}"
 
 
 def _user(uid: int) -> str:

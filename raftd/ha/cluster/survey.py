@@ -11,12 +11,12 @@ from typing import TypeVar
 
 from raftd.client.values import Compare, Delete
 from raftd.ha.base.exit_codes import ExitCode
-from raftd.ha.base.failure import Failure
+from raftd.ha.base.failure import Failure, refuse
 from raftd.ha.cluster import conditional, lease_calls, node_calls
 from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.cluster.keys import below, revisions
 from raftd.ha.systemd.unit import elected_name, ip_of
-from raftd.workloads import agents, preferences, services, set_records
+from raftd.workloads import agents, preferences, services, set_records, stops
 from raftd.workloads.keys import (
     AGENTS,
     DRAINED,
@@ -25,6 +25,7 @@ from raftd.workloads.keys import (
     PREFERENCES,
     SERVICES,
     SETS,
+    STOPS,
     UNITS,
     hosts_of,
     place_of,
@@ -45,12 +46,14 @@ class Survey:
     """The state of all elected units at one time.
 
     `units` has the candidates for each unit, starting with the holder. `moves` has the requested
-    target node of each pending move. `drained` has the names of the drained nodes."""
+    target node of each pending move. `drained` has the names of the drained nodes. `stops` has the
+    request for each unit that an administrator has stopped."""
 
     def __init__(self, connection: NodeConnection) -> None:
         """Read the state from the cluster. Raises Failure."""
         self.moves = below(connection, MOVES)
         self.drained = set(below(connection, DRAINED))
+        self.stops = stops.decode_all(below(connection, STOPS))
         self._preferences = below(connection, PREFERENCES)
         self.units = units(connection)
         self._connection = connection
@@ -71,6 +74,10 @@ class Survey:
     def is_held(self, unit: str) -> bool:
         return any(each.status.is_held for each in self.units.get(unit, ())[:1])
 
+    def is_stopped(self, unit: str) -> bool:
+        """Return whether an administrator has stopped the unit, and the stop has taken effect."""
+        return unit in self.stops and self.stops[unit].is_in_effect(self.runs(unit))
+
     def stays(self, unit: str) -> bool:
         """Return whether the current holder will keep the unit."""
         if self.is_held(unit) or self.units[unit][0].status in {
@@ -82,6 +89,11 @@ class Survey:
             return True
         # A standby that ignores the record, or has yet to read it, still looks eligible.
         return self.units[unit][0].status.is_running and bool(pinned_data(self._connection, unit))
+
+
+def refuse_if_stopped(unit: str, stopped: Collection[str]) -> None:
+    if unit in stopped:
+        refuse(f"{unit} is stopped: first run `raftctl units start {quote(unit)}`")
 
 
 def pinned_data(connection: NodeConnection, unit: str) -> tuple[str, ...]:
@@ -128,7 +140,8 @@ def queue_of(name: str, found: Mapping[str, list[Candidate]]) -> list[Candidate]
 
 def elected(connection: NodeConnection) -> set[str]:
     """Return the units that have an agent, or that have not been retired. Raises Failure."""
-    return {*units(connection, stale=True), *below(connection, SERVICES, stale=True)}
+    recorded = [*below(connection, SERVICES, stale=True), *below(connection, STOPS, stale=True)]
+    return {*units(connection, stale=True), *recorded}
 
 
 def unit_named(connection: NodeConnection, word: str) -> str:
@@ -168,13 +181,18 @@ def ip_in(word: str) -> str:
         return ""
 
 
-def forget(connection: NodeConnection, name: str, *, keeps_needs: bool = False) -> bool:
+def forget(
+    connection: NodeConnection, name: str, *, keeps_needs: bool = False, keeps_stop: bool = False
+) -> bool:
     """Delete the records of a unit that has no agent, and return whether it had any. Raises
     Failure, with the status COMPARE_FAILED if an agent has appeared or a record has changed.
 
-    With `keeps_needs`, the set's needs and claim stay, for hosts whose agents are only absent."""
+    With `keeps_needs`, the set's needs and claim stay, for hosts whose agents are only absent. With
+    `keeps_stop`, a stopped set keeps all records, because such a host would start it."""
+    if keeps_stop and name in below(connection, STOPS):
+        return False
     records = revisions(connection, hosts_of(name) if keeps_needs else f"{SETS}{name}/")
-    for prefix in (SERVICES, HOLDERS, PREFERENCES, MOVES):
+    for prefix in (SERVICES, HOLDERS, PREFERENCES, MOVES, STOPS):
         key = prefix + name
         if modified := revisions(connection, key).get(key):
             records[key] = modified

@@ -76,6 +76,9 @@ class Removal:
         nodes = status.members if self.is_member else ()
         self.unreachable = [node.name for node in nodes if not node.reachable]
         """The members that may have an agent although they are not in the queue."""
+        self._other_members = {node.name for node in nodes} - {status.node}
+        self.absent_hosts: list[str] = []
+        """The members that still have the set after the last agent has left the queue."""
         self.local_data: tuple[str, ...] = ()
         """The directories that stay in the set's record after the removal from its last host."""
 
@@ -107,8 +110,8 @@ class Removal:
         if self._files.hold() or cluster.is_held(name) or name in below(self._connection, HOLDS):
             refuse(f"{name} is in maintenance mode: first run `raftctl units resume {quote(name)}`")
         other_hosts = self._other_hosts(cluster)
-        if other_hosts and self._is_holder(cluster):
-            self._check_on_holder(cluster, other_hosts)
+        if other_hosts and self._is_holder(cluster) and not cluster.is_stopped(name):
+            self._check_on_holder(cluster)
         self._check_risks(other_hosts or self.unreachable)
 
     def _check_on_removed_host(self) -> None:
@@ -123,11 +126,11 @@ class Removal:
             )
         self._check_risks(["the cluster"])
 
-    def _check_on_holder(self, cluster: Survey, standbys: list[str]) -> None:
+    def _check_on_holder(self, cluster: Survey) -> None:
         """Refuse to remove a holder that has standbys. The exception is a set of addresses that is
         not running, or that a standby can take over."""
         name = self._name
-        advice = f"first run `raftctl units remove {quote(name)}` on {' and '.join(standbys)}"
+        advice = f"first run `raftctl units stop {quote(name)}`"
         if self.is_service:
             successor = cluster.next(name)
             if successor is None:
@@ -262,7 +265,7 @@ class Removal:
         has_requested_move = False
         for _ in polls():
             cluster = Survey(self._connection)
-            if not self._other_hosts(cluster):
+            if not self._other_hosts(cluster) or name in cluster.stops:
                 return
             if not self._is_holder(cluster):
                 holder = cluster.units[name][0]
@@ -312,4 +315,7 @@ class Removal:
         the set, or if a later `units add` on another host would otherwise use outdated data."""
         self.local_data = survey.pinned_data(self._connection, self._name)
         keeps_needs = bool(self.unreachable or self.local_data)
-        survey.forget(self._connection, self._name, keeps_needs=keeps_needs)
+        hosts = set_hosts.read(self._connection).get(self._name, set())
+        self.absent_hosts = sorted(hosts & self._other_members)
+        keeps_stop = bool(self.absent_hosts)
+        survey.forget(self._connection, self._name, keeps_needs=keeps_needs, keeps_stop=keeps_stop)

@@ -11,10 +11,12 @@ from pathlib import Path
 
 from raftd.ha.cluster import survey
 from raftd.ha.cluster.connection import NodeConnection
+from raftd.ha.cluster.keys import below
 from raftd.ha.jobs import history, losses
 from raftd.ha.reboot.this_host import RebootHost
 from raftd.ha.systemd.properties import Properties
 from raftd.workloads.jobs import Run, is_running
+from raftd.workloads.keys import STOPS
 from raftd.workloads.status import QueueStatus
 
 _ONCE = re.compile(r"raftctl\b.* once ")
@@ -29,7 +31,10 @@ def unfinished(connection: NodeConnection, host: RebootHost, node: str) -> Itera
     for name in (*_services(host.busy_services()), *_commands(connection)):
         yield f"the job {name} is running on this host"
     # A standby's fault may show only when the drain makes it start the service.
+    stopped = below(connection, STOPS)
     for unit, queue in survey.units(connection).items():
+        if unit in stopped:
+            continue
         holder = queue[0].status
         is_down = not (holder.is_running or holder.is_held or holder is QueueStatus.PART)
         if is_down and any(

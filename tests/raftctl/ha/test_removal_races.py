@@ -14,7 +14,9 @@ from raftd.workloads.keys import (
     MOVES,
     PREFERENCES,
     SERVICES,
+    STOPS,
     claim_of,
+    hosts_of,
     needs_of,
     place_of,
 )
@@ -118,3 +120,14 @@ def test_the_last_removal_keeps_only_the_location_of_local_data(store, accepted,
     remove(APP)
     assert store.get(RECORD) is None
     assert (store.get(claim_of(APP)) is not None) == is_kept
+
+
+def test_the_stop_request_stays_until_the_set_is_removed_from_its_last_host(store):
+    store.set(STOPS + APP, "{}")
+    for node in ("node3", "former-member"):
+        store.set(hosts_of(APP) + node, "")
+    remove(APP)
+    assert store.get(STOPS + APP) == "{}", "node3 would start the set when its agent returns"
+    store.set(hosts_of(APP) + "node3", None)
+    remove(APP)
+    assert store.values("raftd/") == {}

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, MutableMapping
 import pytest
 
 from raftctl.commands.cluster import members_units
-from raftctl.commands.ha import eviction, units_hold
+from raftctl.commands.ha import eviction, units_hold, units_stop
 from raftd.ha.cluster import survey
 from raftd.workloads.keys import UNITS, place_of
 from tests.raftctl.clock import Clock
@@ -107,5 +107,5 @@ def cluster(fake_node: InProcessDaemon, monkeypatch: pytest.MonkeyPatch) -> Clus
 def poll_in_virtual_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """Give the commands that wait for agents a clock that moves only when they sleep."""
     clock = Clock()
-    for module in (survey, eviction, units_hold, members_units):
+    for module in (survey, eviction, units_hold, units_stop, members_units):
         monkeypatch.setattr(module, "time", clock)

@@ -6,10 +6,12 @@ from types import SimpleNamespace
 
 import pytest
 
+from raftd.errors import NoQuorum
 from raftd.ha.agent.failback import Failback
+from raftd.ha.agent.stop_request import StopRequest
 from raftd.ha.agent.switchover import Switchover
-from raftd.workloads import preferences
-from raftd.workloads.keys import HOLDERS, MOVES, PREFERENCES, SERVICES, place_of
+from raftd.workloads import preferences, stops
+from raftd.workloads.keys import HOLDERS, MOVES, PREFERENCES, SERVICES, STOPS, place_of
 from raftd.workloads.preferences import Preference
 from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.memory_queue import UNIT, MemoryQueue
@@ -17,6 +19,7 @@ from tests.raftd.ha.agent.memory_queue import UNIT, MemoryQueue
 MOVE_REQUEST = f"{MOVES}{UNIT}"
 LAST_HOLDER = f"{HOLDERS}{UNIT}"
 LAST_MOVE = f"{SERVICES}{UNIT}"
+STOP_REQUEST = f"{STOPS}{UNIT}"
 PREFERENCE = f"{PREFERENCES}{UNIT}"
 
 
@@ -140,3 +143,33 @@ def test_a_host_that_is_no_longer_first_in_the_queue_dequeues_nobody(queue):
     queue.enqueue("node3")
     dequeue_unreachable(queue, place)
     assert queue.nodes() == ["node2", "node1", "node3"]
+
+
+# ---- requests to stop a set
+
+
+def test_a_confirmation_does_not_bring_back_a_deleted_stop_request(queue):
+    place = queue.enqueue("node1")
+    queue.put(STOP_REQUEST, stops.encode(stops.Stop()))
+    queue.races.append(lambda: queue.put(STOP_REQUEST, None))
+    StopRequest(queue).forbids_start(place.lease)
+    assert queue.text(STOP_REQUEST) is None
+
+
+def test_a_host_that_has_lost_the_lock_confirms_no_stop(queue):
+    place = queue.enqueue("node1")
+    queue.put(STOP_REQUEST, stops.encode(stops.Stop()))
+    queue.races.append(lambda: queue.revoke(place.lease))
+    StopRequest(queue).forbids_start(place.lease)
+    assert not stops.decode(queue.text(STOP_REQUEST)).confirmed
+
+
+def test_a_set_does_not_start_while_it_is_unknown_whether_it_is_stopped(queue):
+    place = queue.enqueue("node1")
+    assert not StopRequest(queue).forbids_start(place.lease)
+
+    def time_out(key):
+        raise NoQuorum("timed out")
+
+    queue.get = time_out
+    assert StopRequest(queue).forbids_start(place.lease)
