@@ -233,10 +233,7 @@ class Election:
             if not tenure.may_be_running and tenure.margins != tenure.wanted:
                 ttl_s = tenure.wanted.ttl_s
                 raise Interrupt(Event.LOST, f"rejoining the queue with a TTL of {ttl_s:g} s")
-            if keeps_lock_unused and agent.stop_request.exists:
-                description = agent.stop_request.description
-                self._host.report_status(f"not starting {self._name}: {description}")
-            elif place.waiting != reported_position:
+            if not keeps_lock_unused and place.waiting != reported_position:
                 reported_position = place.waiting
                 self._host.report_status(self._describe_holder())
             agent.reload_if_requested()
@@ -245,10 +242,15 @@ class Election:
             self._stand_by(failback, keeps_lock_unused=keeps_lock_unused)
 
     def _must_stay_stopped(self) -> bool:
-        """Return whether `raftctl units stop` keeps this host from using the lock that it has. A set
-        that is running here is left to the holder's states, which stop it in an orderly way."""
-        tenure = self._tenure
-        return not tenure.may_be_running and self._agent.stop_request.forbids_start(tenure.lease)
+        """Return whether `raftctl units stop` keeps this host from using the lock that it has.
+
+        A set that is running here is left to the holder's states, which stop it cleanly."""
+        request = self._agent.stop_request
+        if self._tenure.may_be_running or not request.forbids_start(self._tenure.lease):
+            return False
+        reason = request.description if request.exists else "the node does not respond"
+        self._host.report_status(f"not starting {self._name}: {reason}")
+        return True
 
     def _leave_if_unplaced(self, placed_by: float) -> None:
         """Give up a lease that blocks a standby, because the local node cannot write. Such a node

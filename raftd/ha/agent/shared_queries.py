@@ -40,7 +40,7 @@ class SharedQueries:
         """Each unit's line in systemd's list of units, as of the last `poll_units`."""
 
     def poll_requests(self, place: QueuePlace, *, force: bool = False) -> bool:
-        """Return whether there may be a hold, move or stop of this unit, or a drain of this node."""
+        """Return whether there may be a request for this unit, or a drain of this node."""
         queue = self._queue
         max_age_s = 0 if force else REQUESTS_S
         try:
