@@ -77,10 +77,8 @@ def units(ctx: click.Context) -> None:
             looks_healthy = (holder := found.runs(name)) and not holder.has_failed
             if looks_healthy or name not in names:
                 hints.append(f"{name}: {cause}")
-        for name, cause in _causes(contact.status, "preflight-failed").items():
-            hints.append(f"{name}: {cause}")
-        for name, cause in _causes(contact.status, "service-not-stopped").items():
-            hints.append(f"{name}: {cause}")
+        for code in ("preflight-failed", "service-not-stopped"):
+            hints += [f"{name}: {cause}" for name, cause in _causes(contact.status, code).items()]
         for name in sorted(found.units.keys() - found.stops.keys()):
             hints += _hints(name, found, contact)
         printer.lines(printer.paint(text.clean(hint), "bad") for hint in hints)

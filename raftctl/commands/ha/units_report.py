@@ -239,6 +239,11 @@ def next_step(plan: Plan, outcome: Mapping[str, Any], status: ClusterStatus) -> 
             hosts = "the host that has the other copy of the disk"
         return f"run {same} on {hosts}"
 
+    return _last_step(plan, outcome)
+
+
+def _last_step(plan: Plan, outcome: Mapping[str, Any]) -> str:
+    """Return what the administrator should do when all hosts have the set."""
     name = ip_of(outcome["unit"]) or outcome["unit"].removesuffix(".service")
     if any(host["state"] == QueueStatus.STOPPED for host in outcome["hosts"]):
         return (

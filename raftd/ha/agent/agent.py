@@ -25,6 +25,7 @@ from raftd.ha.agent.start_blockers import StartBlockers
 from raftd.ha.agent.states import Event, Interrupt, State, after
 from raftd.ha.agent.stop_request import StopRequest
 from raftd.ha.agent.tenure import STEP_S, Tenure
+from raftd.ha.agent.uptime import Uptime
 from raftd.ha.base.background import PeriodicTask
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.plain_files import text_of
@@ -83,7 +84,6 @@ class Agent:
         """The settings ask for fencing. `tenure.is_fenced` tells whether the fence is armed."""
         self.notifications = Notifications(self.name, settings, host, files)
         self._reporting = Reporting(settings, self.tenure, queue, host, files)
-        self.uptime = self._reporting.uptime
         self.run_log = RunLog(self.tenure, queue, host)
         self.uuids = Uuids(self.runner, host, files)
         self._machine = files.machine_id()
@@ -124,6 +124,10 @@ class Agent:
         if self.state is State.RUNNING and self._check is not None and self.tenure.is_fresh:
             self._check.poll()
         return interval_s
+
+    @property
+    def uptime(self) -> Uptime:
+        return self._reporting.uptime
 
     @property
     def is_running(self) -> bool:

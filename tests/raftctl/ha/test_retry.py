@@ -10,7 +10,7 @@ from raftd.boot_id import compact_boot_id
 from raftd.ha.base import programs
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.jobs import drop_in
+from raftd.ha.jobs import drop_in, hosts
 from tests.raftctl.ha.job_store import CLAIM, HOUR_MS, clock, store
 from tests.support import canned
 
@@ -81,6 +81,7 @@ def test_a_run_is_lost_when_its_process_on_this_host_exits(raftctl, store):
 def test_the_drop_in_has_the_retries_and_an_absolute_socket(raftctl, monkeypatch, tmp_path):
     monkeypatch.setattr(drop_in, "_PATH", f"{tmp_path}/once.conf")
     monkeypatch.setattr(programs, "run", lambda *_, **__: "LoadState=loaded")
+    monkeypatch.setattr(hosts, "register", lambda *_, **__: None)
     monkeypatch.chdir(tmp_path)
     assert raftctl("--socket", "a b", *RETRY, "--install", "backup").code == 0
     command = f"'--socket={tmp_path}/a b' once backup --every 1h --retry 2 ||"

@@ -1,45 +1,19 @@
 """The findings about a service that does not fail over automatically, to protect its data."""
 
 import json
-from contextlib import asynccontextmanager
-from types import SimpleNamespace
 
 import pytest
 
-from raftd.api.api import Api
 from raftd.workloads import keys
 from raftd.workloads.agents import RUNNING, WAITING
-from raftd.workloads.set_records import DataClaim, Needs
+from raftd.workloads.set_records import Needs
 from raftd.workloads.status import VETOED, QueueStatus
-from tests.raftd.api.agent_keys import ROOT, UNIT, Agent, of_the_unit
+from tests.raftd.api.agent_keys import UNIT, of_the_unit, service
 from tests.raftd.api.findings import found
-from tests.raftd.node.cluster import running
 
 pytestmark = pytest.mark.usefixtures("free_mib")
 DATA = Needs(local_data=("/var/lib/app",))
 VETO = f"{QueueStatus.CANNOT_START}{VETOED}its data is on n1"
-
-
-@asynccontextmanager
-async def service(tmp_path, needs, standby_state, in_use=()):
-    """n1 runs the service and has the claim. n2 is its standby."""
-    async with running(tmp_path) as cluster:
-        await cluster.leader()
-        api = Api(cluster["n1"].node, reload=bool)
-
-        async def put(key, value):
-            await api.store.put(key.encode(), value.encode(), 0, **ROOT)
-
-        holder = await Agent(cluster["n1"]).join(QueueStatus.RUNS)
-        standby = await Agent(cluster["n2"]).join(standby_state)
-        await holder.report(RUNNING, machine="1", boot="first")
-        await standby.report(WAITING, machine="2")
-        claim = DataClaim("n1", "1", api.cluster.cluster_id, holder.lease, in_use)
-        await put(keys.needs_of(UNIT), json.dumps(needs._asdict()))
-        await put(keys.claim_of(UNIT), json.dumps(claim._asdict()))
-        yield SimpleNamespace(
-            n1=cluster["n1"], n2=cluster["n2"], holder=holder, standby=standby, put=put
-        )
 
 
 async def test_local_data_blocks_only_the_reboot_of_its_host(autojump_clock, tmp_path):

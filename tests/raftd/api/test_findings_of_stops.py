@@ -7,8 +7,7 @@ from raftd.workloads.agents import RUNNING, WAITING
 from raftd.workloads.set_records import Needs
 from raftd.workloads.status import QueueStatus
 from raftd.workloads.stops import Stop
-from tests.raftd.api.agent_keys import ROOT, UNIT, of_the_unit
-from tests.raftd.api.test_findings_of_records import service
+from tests.raftd.api.agent_keys import ROOT, UNIT, of_the_unit, service
 
 pytestmark = pytest.mark.usefixtures("free_mib")
 STOPPED = stops.encode(Stop("alice@n3", 1, confirmed=True))

@@ -39,9 +39,9 @@ async def test_random_mutes_change_only_the_mark(autojump_clock, tmp_path, monke
         before = await host.node.status(timeout=1)
 
         async def status(**_):
-            return before
+            return before, {}
 
-        monkeypatch.setattr(host.node, "status", status)
+        monkeypatch.setattr(host.node.status_view, "with_inventories", status)
         for _ in range(60):
             codes, made = [*dice.sample(list(CODES), 8), dice.choice(sorted(NEVER))], []
             for code in codes:

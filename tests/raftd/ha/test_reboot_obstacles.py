@@ -8,8 +8,10 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import survey
 from raftd.ha.jobs import history
 from raftd.ha.reboot import comeback, work
+from raftd.workloads.keys import STOPS
 from raftd.workloads.services import Candidate
 from tests.support import canned
+from tests.support.key_store import KeyStore
 
 HOST = SimpleNamespace(
     inhibitors=lambda: None, busy_services=list, start_obstacle=lambda _node, at_boot: None
@@ -28,4 +30,8 @@ def test_a_reboot_waits_for_a_service_that_may_need_the_host(monkeypatch):
     queue = [Candidate("node2", 2, "has failed", 0), Candidate("node1", 1, "waits", 0)]
     monkeypatch.setattr(survey, "units", lambda _: {"a.service": queue})
     monkeypatch.setattr(history, "names", lambda _: [])
-    assert [any(work.unfinished(None, HOST, f"node{n}")) for n in (1, 2, 3)] == [True, False, False]
+    store = KeyStore()
+    waits = [any(work.unfinished(store, HOST, f"node{n}")) for n in (1, 2, 3)]
+    assert waits == [True, False, False]
+    store.set(f"{STOPS}a.service", "{}")
+    assert not any(work.unfinished(store, HOST, "node1")), "a stopped set needs no host"

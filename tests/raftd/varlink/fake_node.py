@@ -221,6 +221,13 @@ class FakeNode:
         self.timeouts.append(timeout)
         return []
 
+    @property
+    def status_view(self):
+        return self
+
+    async def with_inventories(self, *, timeout: float):
+        return await self.status(timeout=timeout), {}
+
     async def status(self, *, timeout: float) -> ClusterStatus:
         self.timeouts.append(timeout)
         await self._checkpoint()

@@ -10,7 +10,7 @@ from raftd.ha.agent.shared_queries import REQUESTS_S, SharedQueries
 from raftd.ha.local import probes
 from raftd.ha.local.files import Files
 from raftd.ha.local.turns import MOVE, MOVE_S, RELOAD, Turns
-from raftd.workloads.keys import DRAINED, HOLDS, MOVES
+from raftd.workloads.keys import DRAINED, HOLDS, MOVES, STOPS
 
 
 def test_only_one_agent_has_a_turn_and_the_turn_of_a_slow_move_expires(tmp_path):
@@ -62,12 +62,12 @@ def test_fifty_agents_make_the_queries_of_one(tmp_path):
         host.now = lambda: now
         return [number for number, each in enumerate(agents) if each.poll_requests(None)]
 
-    assert (concerned(), len(asked)) == ([], 3)
-    stored += [f"{HOLDS}app1.service", f"{MOVES}app10.service"]
-    assert concerned() == [1, 10]
+    assert (concerned(), len(asked)) == ([], 4)
+    stored += [f"{HOLDS}app1.service", f"{MOVES}app10.service", f"{STOPS}app20.service"]
+    assert concerned() == [1, 10, 20]
     stored.append(f"{DRAINED}node1")
-    assert (len(concerned()), len(asked)) == (50, 9)
-    assert (len(concerned()), len(asked)) == (50, 10), "an unchanged store takes one call"
+    assert (len(concerned()), len(asked)) == (50, 12)
+    assert (len(concerned()), len(asked)) == (50, 13), "an unchanged store takes one call"
 
 
 @pytest.mark.parametrize(

@@ -56,6 +56,7 @@ def test_a_truncated_script_does_nothing(step):
         ("psql -h Node1.example.com", ["node1"]),
         ("192.0.2.10 2001:db8::10 node10 mynode1 localhost", []),
     ],
+    ids=["ipv4", "ipv6", "name", "others"],
 )
 def test_the_hosts_own_names_are_found(text, expected):
     assert Identity({"node1"}, {"192.0.2.1", "2001:db8::1"}).found_in(text) == expected
