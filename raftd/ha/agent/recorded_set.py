@@ -242,11 +242,12 @@ class RecordedSet:
         hosts = keys.hosts_of(record.unit)
         if self._queue.get(hosts + self._claimant.node) is not None:
             self._queue.write(Delete(hosts + self._claimant.node))
+        has_no_agent = Compare(keys.UNITS + record.unit, held=0)
         stop_key = f"{keys.STOPS}{record.unit}"
         if self._queue.get(stop_key) is not None:
             if self._queue.keys(hosts):
                 return  # A host whose agent is only absent must not start the set when it returns.
-            self._queue.write(Delete(stop_key), only_if=[Compare(keys.UNITS + record.unit, held=0)])
+            self._queue.write(Delete(stop_key), only_if=[has_no_agent])
         if record.protects_data and record.is_claim_unknown:
             return  # Without the history, the outdated claim would be valid again.
         if not (record.protects_data or record.needs.accepted or self._queue.candidates()):
@@ -255,7 +256,6 @@ class RecordedSet:
             self._queue.write(*deletes, only_if=self._unchanged())
         self._queue.drop_record()
         if self._queue.keys(hosts) and not self._queue.candidates():
-            has_no_agent = Compare(keys.UNITS + record.unit, held=0)
             self._queue.write(Delete(hosts, prefix=True), only_if=[has_no_agent])
 
     def _write(self, record: SetRecord, values: dict[str, str], lock_lease: int = 0) -> bool:

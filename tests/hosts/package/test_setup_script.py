@@ -26,10 +26,15 @@ def test_the_script_restores_a_reinstalled_host(hosts, shared, tmp_path):
     one.until("raftctl status | grep 'any one node'")
     one.sh(_CHECK + _WORKLOADS)
     script = one.sh("raftctl setup")
+    hosts["node3"].sh(_CHECK)
+    hosts["node3"].run("sh", text=script)
+    one.until("raftctl kv get raftd/sets/app.service/hosts/node3")
     with hosts.reinstalled("node3", shared, tmp_path / "new.log") as new:
         one.until("raftctl members remove node3")
         (token,) = re.findall(r"raftd1_\S+", one.sh("raftctl members add node3 192.0.2.3"))
         new.run("raftd", "join", text=token)
+        lacking = one.until("raftctl status --check | grep 'node3.*the host lacks'")
+        assert all(name in lacking for name in ("app.service", "192.0.2.10", "the job dump"))
         refused = new.run("sh", text=script, check=False)
         assert (refused.returncode, "/usr/local/bin/check" in refused.stderr) == (6, True)
         assert "begin_set app" not in new.sh("raftctl setup")
@@ -38,6 +43,7 @@ def test_the_script_restores_a_reinstalled_host(hosts, shared, tmp_path):
         new.run("sh", text=script)
         assert "Nothing was changed" in new.run("sh", text=script).stdout
         assert new.sh("raftctl setup") == script
+        one.until("! raftctl doctor | grep setup-missing")
         new.sh("systemctl is-active raftd-backup@node3.timer")
         for unit in ("app", "raftd-address@192.0.2.10-24"):
             new.until(f"raftctl units move {unit} node3")

@@ -1,11 +1,14 @@
 """`raftctl once --uninstall` lets the job's record expire, but never before its period is over."""
 
+import json
+
 import pytest
 
 from raftd.ha.base import programs
 from raftd.ha.jobs import claims, drop_in
 from tests.raftctl.clock import Clock
 from tests.raftctl.ha.job_store import CLAIM, HOUR_MS, KEY, NO_QUORUM, OTHER_RUN, JobStore
+from tests.support import canned
 
 UNINSTALL = ("once", "--uninstall", "dump")
 
@@ -77,3 +80,15 @@ def test_uninstall_warns_if_a_timer_still_starts_the_service(
     done = raftctl(*UNINSTALL)
     assert done.code == 0
     assert ("`systemctl disable --now a.timer`" in done.err) == warns
+
+
+def test_an_installed_job_is_listed_with_its_hosts_until_it_is_uninstalled(
+    raftctl, fake_node, store
+):
+    fake_node.answers["GetStatus"] = {"status": canned.healthy()}
+    assert raftctl("jobs").text.endswith("has not run yet  -    node1\n")
+    listed = json.loads(raftctl("jobs", "-o", "json").text)
+    assert listed == {"job": "backup", "hosts": ["node1"], "overdue": False}
+    assert "is set up on node1, and has not run yet" in raftctl("jobs", "backup").err
+    raftctl(*UNINSTALL)
+    assert raftctl("jobs").text == "no job has run\n"

@@ -154,3 +154,32 @@ async def test_the_status_follows_the_files_of_a_host(autojump_clock, tmp_path, 
         job.unlink()
         await causes(leader, "setup-missing")  # A slow examination ends after its status.
         assert f"{UNIT}, {JOB}." in await causes(leader, "setup-missing")
+
+
+def test_a_host_that_registers_again_is_not_deleted_with_a_retired_job(monkeypatch, tmp_path):
+    monkeypatch.setattr(hosts, "ROOT", tmp_path)
+    cluster = Cluster()
+    store = cluster.store
+    retired_host = f"{keys.JOB_HOSTS}report/node2"
+    store.set(retired_host, JobHost().encode())
+    store.set(f"{keys.JOBS}report", "{}")
+    store.before_transaction(lambda: store.set(retired_host, JobHost().encode()), 2)
+    hosts.register(cluster, "report", stale=True)
+    assert sorted(hosts.read(cluster)["report"]) == ["node1", "node2"]
+
+
+def test_a_cron_job_and_a_timer_are_missed():
+    job_hosts = {
+        "report": dict.fromkeys(("node1", "node2"), JobHost(is_marked=True)),
+        "dump": dict.fromkeys(("node1", "node2"), JobHost("dump.service")),
+    }
+    workloads = Workloads({}, {}, {}, None, [], {}, set(), {})._replace(job_hosts=job_hosts)
+    services = {"dump.service": "dump"}
+    inventories = {
+        "node1": Inventory(services=services, timed=("dump.service",), marks=("report",)),
+        "node2": Inventory(services=services),
+        "witness": Inventory(),
+    }
+    (finding,) = missing_setup.findings(workloads, inventories)
+    assert (finding.subject, finding.command) == ("node2", "ssh node1 raftctl setup | sh")
+    assert "an enabled timer for the job dump, the job report." in finding.cause

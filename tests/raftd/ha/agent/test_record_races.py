@@ -16,6 +16,7 @@ from tests.raftd.ha.agent.memory_queue import UNIT, MemoryQueue
 CLAIM = keys.claim_of(UNIT)
 NEEDS = keys.needs_of(UNIT)
 LAST_HOLDER = f"{keys.HOLDERS}{UNIT}"
+STOP = f"{keys.STOPS}{UNIT}"
 WITH_DISK = Setup(mounts={"srv.mount": "uuid"}, hazards=("srv.mount",))
 KEYS = pytest.mark.parametrize("key", [CLAIM, NEEDS, LAST_HOLDER], ids=["claim", "needs", "holder"])
 
@@ -134,3 +135,39 @@ def test_an_agent_that_has_left_the_queue_does_not_register_its_host(queue):
     assert queue.keys(keys.hosts_of(UNIT)) == []
     recorded_set(queue)[0].register()
     assert queue.keys(keys.hosts_of(UNIT)) == [f"{keys.hosts_of(UNIT)}node1"]
+
+
+def retired(queue):
+    """Return the record of node1, whose disabled agent has just left the queue."""
+    recorded, lease = recorded_set(queue, Setup())
+    queue.revoke(lease)
+    return recorded
+
+
+def test_a_stopped_set_stays_stopped_for_a_host_whose_agent_is_absent(queue):
+    queue.put(STOP, "{}")
+    for node in ("node1", "node2"):
+        queue.put(keys.hosts_of(UNIT) + node, "")
+    retired(queue).drop()
+    assert queue.keys("raftd/") == [f"{keys.hosts_of(UNIT)}node2", STOP]
+    queue.put(f"{keys.hosts_of(UNIT)}node2", None)
+    retired(queue).drop()
+    assert queue.keys("raftd/") == []
+
+
+def test_a_stop_request_stays_if_an_agent_joins_before_its_deletion(queue):
+    queue.put(STOP, "{}")
+    recorded = retired(queue)
+    queue.races.append(lambda: queue.enqueue("node2"))
+    recorded.drop()
+    assert queue.text(STOP) == "{}"
+
+
+def test_the_hosts_of_a_set_stay_if_an_agent_joins_before_their_deletion(queue):
+    host_key = f"{keys.hosts_of(UNIT)}node2"
+    queue.put(host_key, "")
+    recorded = retired(queue)
+    deletions_of_record_and_history = [lambda: None] * 2
+    queue.races += [*deletions_of_record_and_history, lambda: queue.enqueue("node2")]
+    recorded.drop()
+    assert (queue.races, queue.text(host_key)) == ([], "")
