@@ -21,7 +21,7 @@ class QueueStatus(StrEnum):
     RUNS = "runs"
     AILING = "runs, but its check fails"
     UNFIT = "its check fails"
-    STOPPED = "is stopped"
+    STOPPED = "waits, because the set is stopped"
     """The host has the lock and could start the set, but an administrator has stopped the set."""
     HELD = "is held"
     HELD_STOPPED = "is held, and stopped"

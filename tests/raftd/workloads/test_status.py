@@ -9,7 +9,7 @@ STORED = {
     "RUNS": "runs",
     "AILING": "runs, but its check fails",
     "UNFIT": "its check fails",
-    "STOPPED": "is stopped",
+    "STOPPED": "waits, because the set is stopped",
     "HELD": "is held",
     "HELD_STOPPED": "is held, and stopped",
     "HELD_SILENT": "is held, and its agent is silent",

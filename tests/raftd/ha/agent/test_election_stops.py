@@ -58,7 +58,7 @@ def test_a_stopped_set_stays_stopped_without_an_alarm_and_starts_where_it_ran(th
     world.run(3)
     stopped(world).run(3)
     assert last_move(world) == ("", "node3", WAS_STOPPED)
-    assert sorted(world.states().values()) == [QueueStatus.STOPPED, "waits", "waits"]
+    assert sorted(world.states().values()) == ["waits", "waits", QueueStatus.STOPPED]
     assert not [code for code in findings(world) if "service" in code or "standby" in code]
     start(world)
     seconds_until(world, world.running, 2)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import random
+import shlex
 import subprocess
 
 import pytest
@@ -22,6 +23,13 @@ def _text(dice):
 
 def _sh(script):
     return subprocess.run(["sh"], input=script.encode(), capture_output=True, check=False)
+
+
+def test_a_quote_in_a_file_does_not_end_the_quoting():
+    line = "'; reboot; '"
+    script = writing.script(HostSetup(files=(File("/f", f"{line}\n".encode()),)))
+    (step,) = [text for text in script.splitlines() if "reboot;" in text]
+    assert list(shlex.shlex(step, posix=True, punctuation_chars=True)) == [line]
 
 
 @pytest.mark.system
