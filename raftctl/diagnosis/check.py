@@ -43,7 +43,8 @@ def _describe_healthy(status: ClusterStatus, *, muted: int) -> str:
         verb = "is" if len(drained) == 1 else "are"
         message += f"; {', '.join(drained)} {verb} drained"
     for stopped in status.stopped_units:
-        message += f"; {stopped.by} has stopped {stopped.unit}"
+        verb = "has stopped" if stopped.confirmed else "is stopping"
+        message += f"; {stopped.by} {verb} {stopped.unit}"
     if muted:
         noun = "warning" if muted == 1 else "warnings"
         message += f"; {muted} muted {noun}"

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from shlex import quote
+
 import click
 
 from raftctl.output.command_connection import CommandConnection
@@ -9,8 +11,10 @@ from raftctl.parsing.completion import complete_recorded_units
 from raftctl.parsing.options import Command, pass_connection
 from raftd.ha.base import text
 from raftd.ha.base.exit_codes import ExitCode
-from raftd.ha.base.failure import Failure
-from raftd.ha.cluster import survey
+from raftd.ha.base.failure import Failure, refuse
+from raftd.ha.cluster import node_calls, set_hosts, survey
+from raftd.ha.cluster.keys import below
+from raftd.workloads.keys import STOPS
 from raftd.workloads.services import agent_of
 
 
@@ -26,8 +30,9 @@ def forget(connection: CommandConnection, unit: str) -> None:
     remove` does this automatically, but keeps the record for local data, or while a member does not
     respond.
 
-    The exit status is 6 if UNIT has an agent. If an agent starts or a record changes while the
-    command runs, it deletes nothing and exits with status 8.
+    The exit status is 6 if UNIT has an agent, or if UNIT is stopped and a member still has it. If
+    an agent starts or a record changes while the command runs, it deletes nothing and exits with
+    status 8.
     """
     name = survey.unit_named(connection, unit)
     if candidates := survey.units(connection).get(name):
@@ -36,6 +41,7 @@ def forget(connection: CommandConnection, unit: str) -> None:
         if candidates[0].status.is_held:
             remedy = f"`raftctl units resume {name}`"
         raise Failure(f"{name} is still elected: first run {remedy}", ExitCode.REFUSED)
+    _refuse_if_stop_is_needed(connection, name)
     if not survey.forget(connection, name):
         message = f"there are no records of {name}: `raftctl doctor` lists services that are down"
         raise Failure(message, ExitCode.NOT_FOUND)
@@ -43,3 +49,17 @@ def forget(connection: CommandConnection, unit: str) -> None:
         connection.printer.json({"unit": name, "forgotten": True})
     else:
         connection.printer.lines([text.clean(f"deleted the records of {name}")])
+
+
+def _refuse_if_stop_is_needed(connection: CommandConnection, name: str) -> None:
+    """Refuse to delete a stop request that keeps a member from starting the set when it returns."""
+    if name not in below(connection, STOPS):
+        return
+    status = connection.do(node_calls.status())
+    nodes = sorted(filter(status.member, set_hosts.read(connection).get(name, ())))
+    if nodes:
+        refuse(
+            f"{name} is stopped, but would then start on {' or '.join(nodes)}: first run"
+            f" `raftctl units remove {quote(name)}` there. If that host no longer exists, first"
+            " remove its node with `raftctl members remove`"
+        )

@@ -27,7 +27,7 @@ from raftd.ha.cluster import conditional, records, survey
 from raftd.ha.cluster.keys import below
 from raftd.ha.cluster.survey import Survey
 from raftd.workloads import stops, vetoes
-from raftd.workloads.condition import DOWN_MS
+from raftd.workloads.condition import DOWN_MS, Service
 from raftd.workloads.keys import HOLDS, MOVES, STOPS, UNITS
 from raftd.workloads.services import Candidate, agent_of
 from raftd.workloads.status import QueueStatus
@@ -37,6 +37,7 @@ WAIT_S = DOWN_MS / 1000 + 10
 """How long a stop or a start may take, unless --timeout is given."""
 _PATIENCE_S = 5.0
 """How long an agent may need for its first report, or to notice that it has become eligible."""
+_NOTICE_S = 2.0
 
 
 @click.command(cls=Command, examples="raftctl units stop nginx")
@@ -87,6 +88,8 @@ def start(connection: CommandConnection, unit: str) -> None:
     _check_elected(connection, cluster, name)
     if name in cluster.stops:
         connection.do(calls.delete(STOPS + name, prefix=False))
+        if not cluster.is_stopped(name):
+            time.sleep(_NOTICE_S)  # The holder may have seen the request, but not reported that.
     node = _await_start(connection, name).node
     if connection.json:
         connection.printer.json({"unit": name, "node": node, "stopped": None})
@@ -218,7 +221,7 @@ def _await_start(connection: CommandConnection, name: str) -> Candidate:
             raise Failure(message, ExitCode.COMPARE_FAILED)
         if cluster.is_held(name):
             _refuse_hold(name)
-        if queue and queue[0].status.is_running:
+        if queue and _is_serving(connection, name, queue[0]):
             return queue[0]
         if any(candidate.works for candidate in queue):
             hopeful_s = elapsed_s
@@ -230,6 +233,12 @@ def _await_start(connection: CommandConnection, name: str) -> Candidate:
             )
     message = f"{name} is no longer stopped, but is not running yet: see `raftctl units`"
     raise Failure(message, ExitCode.OUTCOME_UNKNOWN)
+
+
+def _is_serving(connection: CommandConnection, name: str, holder: Candidate) -> bool:
+    """Return whether the holder runs the set. Its status alone does not change during a stop."""
+    report = survey.reports(connection, {name: [holder]})[name, holder.node]
+    return Service([holder], {holder.lease: report}).says_it_runs
 
 
 def _polls(connection: CommandConnection) -> Iterator[float]:

@@ -10,18 +10,19 @@ import click
 
 from raftctl.diagnosis import drains
 from raftctl.diagnosis.contact import Contact
-from raftctl.diagnosis.explain import leaders, moves, outages, records
+from raftctl.diagnosis.explain import leaders, moves, outages, records, stop_requests
 from raftctl.diagnosis.explain.causes import with_drain
+from raftctl.diagnosis.explain.history import history
 from raftctl.diagnosis.explain.move_causes import MoveCauses
 from raftctl.output import table
 from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing.options import Command, pass_connection
 from raftd.ha.base.failure import Failure
-from raftd.ha.base.formats import moment
+from raftd.ha.base.formats import moment, who
 from raftd.ha.base.text import clean
 from raftd.ha.cluster import survey
 from raftd.quantities import duration_s
-from raftd.workloads.keys import DRAINED
+from raftd.workloads.keys import DRAINED, STOPS
 
 _EXAMPLES = """
 raftctl events --since 7d
@@ -54,9 +55,9 @@ class _Line(NamedTuple):
 def events(connection: CommandConnection, since: str | None) -> None:
     """List leader changes, failovers, outages and restarts.
 
-    Events are listed oldest first. They include every drain, every move of a service, and every
-    interval in which a service ran on no host. Run `raftctl explain` for details about a term or a
-    service.
+    Events are listed oldest first. They include every drain, every move or stop of a service, and
+    every interval in which a service ran on no host. Run `raftctl explain` for details about a term
+    or a service.
 
     The command does not require a quorum. Members whose events are missing are reported on standard
     error.
@@ -108,10 +109,20 @@ def _of_units(connection: CommandConnection) -> Iterator[_Line]:
         yield _Line(move.time_ms, "unit", move.node, text, unit=move.unit)
     now_ms = outages.current_time_ms(Contact(connection))
     for unit in units:
+        yield from _of_stops(connection, unit)
         for outage in by_unit[unit]:
             text = f"{unit} was down {outage.in_words(now_ms)}"
             fields = outage.as_json(now_ms)
             yield _Line(outage.start_ms, "outage", outage.previous, text, unit=unit, outage=fields)
+
+
+def _of_stops(connection: CommandConnection, unit: str) -> Iterator[_Line]:
+    for by, begin, end in stop_requests.periods(history(connection, STOPS + unit, prefix=False)):
+        text = f"{by} requested the stop of {unit} on all hosts"
+        yield _Line(begin.time_ms, "stop-requested", begin.node, text, unit=unit)
+        if end is not None:
+            text = f"{who(end.uid, end.node)} ended the stop of {unit}"
+            yield _Line(end.time_ms, "stop-ended", end.node, text, unit=unit)
 
 
 def _of_drains(known: list[drains.Drain]) -> Iterator[_Line]:

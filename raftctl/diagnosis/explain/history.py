@@ -22,6 +22,8 @@ class KeyChange(NamedTuple):
     is_deletion: bool
     lease: int | None
     """The lease of the key, or for a deletion, the lease whose end caused it."""
+    uid: int | None = None
+    """The user who made the change."""
 
 
 def history(connection: NodeConnection, key: str, *, prefix: bool) -> Iterator[KeyChange]:
@@ -36,4 +38,5 @@ def history(connection: NodeConnection, key: str, *, prefix: bool) -> Iterator[K
                 text=(event.value or b"").decode(errors="replace"),
                 is_deletion=event.value is None,
                 lease=event.lease,
+                uid=event.uid,
             )

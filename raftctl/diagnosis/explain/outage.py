@@ -38,6 +38,8 @@ class Outage(NamedTuple):
     """`previous` has rebooted or has a new agent, but its former lease still has the lock."""
     unconfirmed: frozenset[str] = frozenset()
     """The nodes that were starting or running the set meanwhile, without a passing health check."""
+    stopped_by: str | None = None
+    """Who has run `raftctl units stop`, if that request was in force during the outage."""
 
     def as_json(self, now_ms: int | None) -> dict[str, Any]:
         fields = self._asdict()
@@ -61,6 +63,8 @@ class Outage(NamedTuple):
             when += f": the check failed on {self.previous}"
         elif self.earliest_ms is None:
             when += f": it may have begun much earlier on {self.previous}"
+        if self.stopped_by:
+            when += f"; {self.stopped_by} kept it stopped with `raftctl units stop`"
         return f"{when} ({self.caveat})" if self.caveat else when
 
     def _start_in_words(self) -> str:

@@ -16,7 +16,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import groupby, islice
 
 from raftctl.diagnosis.contact import Contact
-from raftctl.diagnosis.explain import runs
+from raftctl.diagnosis.explain import runs, stop_requests
 from raftctl.diagnosis.explain.agent_keys import AgentKeys, apply_change
 from raftctl.diagnosis.explain.history import KeyChange, history
 from raftctl.diagnosis.explain.moves import is_expiry
@@ -25,7 +25,7 @@ from raftctl.diagnosis.explain.suspensions import with_suspensions
 from raftd.ha.agent.holder import STEADY_S
 from raftd.ha.cluster.connection import NodeConnection
 from raftd.workloads import agents, clocks
-from raftd.workloads.keys import AGENTS, BOOTS, SERVICES, UNITS
+from raftd.workloads.keys import AGENTS, BOOTS, SERVICES, STOPS, UNITS
 from raftd.workloads.status import QueueStatus
 
 SEARCHED = 20_000
@@ -56,6 +56,8 @@ def outages(connection: NodeConnection, unit: str, *, is_elected: bool) -> list[
     reports = {event: agents.decode(event.text) for event in events if event.key.startswith(AGENTS)}
     corrected = runs.corrected(_replay(events), _reported_runs(events, reports))
     corrected = with_suspensions(corrected, reports)
+    stopped = stop_requests.periods(history(connection, f"{STOPS}{unit}", prefix=False))
+    corrected = [stop_requests.with_stop(outage, stopped) for outage in corrected]
     return [outage for outage in corrected if is_elected or outage.end_ms is not None]
 
 

@@ -168,8 +168,14 @@ def _number(value: float | None) -> str:
 
 def _units(reading: Reading) -> list[Row]:
     rows: list[Row] = [("bold", ["UNIT", "STATE", "NODE", "STANDBYS"])]
+    stopped = {
+        unit.unit: "stopped" if unit.confirmed else "stopping"
+        for unit in reading.status.stopped_units
+    }
     for unit in reading.units():
         style, state = ("", "running") if unit.running else (_BAD, "not running")
+        if unit.name in stopped and not unit.running:
+            style, state = "", stopped[unit.name]
         rows.append((style, [cut(unit.name, _NAME_WIDTH, "..."), state, unit.node, unit.standbys]))
     return rows if rows[1:] else []
 

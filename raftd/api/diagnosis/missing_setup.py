@@ -67,12 +67,14 @@ def _jobs(
 
 def _finding(node: str, missing: list[_Missing]) -> Finding:
     listed = ", ".join(workload.text for workload in missing)
-    removals = ", ".join(f"`{workload.removal}`" for workload in missing)
     cause = f"the host lacks what was set up for this member: {listed}"
+    sources = [source for workload in missing for source in sorted(workload.sources)]
+    if sources:
+        cause += ". Restore it with the script that `raftctl setup` prints on another host"
     if any(workload.is_by_cron for workload in missing):
         cause += ". Restore a cron job's line by hand; the job counts again after its next start"
-    cause += f". To remove what the host should no longer have, run there: {removals}"
-    if sources := [source for workload in missing for source in sorted(workload.sources)]:
+    cause += f". To give up a workload there instead, remove it, as with `{missing[0].removal}`"
+    if sources:
         command = f"ssh {quote(max(sources, key=sources.count))} raftctl setup | sh"
     elif missing[0].removal.startswith("raftctl units"):
         command = "raftctl units"

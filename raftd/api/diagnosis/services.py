@@ -118,6 +118,8 @@ def _not_stopped(facts: ServiceFacts, stop: Stop) -> Iterator[Finding]:
         return
     is_overdue = abs(facts.now_ms - stop.time_ms) > DOWN_MS
     if is_overdue or stop.confirmed or holder.status is QueueStatus.STUCK:
+        if facts.holder_report.phase == agents.STOPPING and holder.status.is_running:
+            holder = holder._replace(state="is still stopping")
         cause = f"{request} it may still be active; {_describe_states(facts, [holder])}"
         if facts.holder_report.phase and not facts.holder_report.machine:
             cause += ". That agent is from raftd 0.7, and ignores the request: upgrade raftd there"

@@ -127,7 +127,9 @@ def _add_workloads(
     for unit, service in workloads.units.items():
         condition = condition_of(service, status, own_ms)
         is_running = condition in {Condition.RUNS, Condition.AILING}
-        for holder in service.candidates[:1]:
+        # The host that keeps the lock of a stopped service is not the one that will start it.
+        is_idle = service.stop is not None and service.stop.confirmed and not is_running
+        for holder in () if is_idle else service.candidates[:1]:
             samples.add("unit_holder", 1, unit=unit, member=holder.node)
             is_running |= condition is Condition.HELD and holder.status is QueueStatus.HELD
         waiting = {each.node for each in service.standbys if each.works}

@@ -8,7 +8,16 @@ import pytest
 
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.workloads import agents, stops
-from raftd.workloads.keys import HOLDS, MOVES, SERVICES, STOPS, claim_of, place_of, report_of
+from raftd.workloads.keys import (
+    HOLDS,
+    MOVES,
+    SERVICES,
+    STOPS,
+    claim_of,
+    hosts_of,
+    place_of,
+    report_of,
+)
 from raftd.workloads.set_records import DataClaim
 from raftd.workloads.status import QueueStatus
 from raftd.workloads.stops import Stop
@@ -40,6 +49,7 @@ def obeying(cluster, fake_node):
             cluster.units[APP] = IDLE
         else:
             cluster.units[APP] = [("node1", cluster.arrives), ("node2", QueueStatus.WAITS)]
+            cluster.keys[report_of(APP, 1)] = agents.encode(agents.Report("running", machine="1"))
         return cluster.locks(asked)
 
     fake_node.answers["Locks"] = locks
@@ -162,3 +172,44 @@ def test_a_drain_does_not_wait_for_a_stopped_set(raftctl, cluster, stopped):
     cluster._move = lambda: None
     result = raftctl("drain", "node1", "--strict")
     assert (result.code, APP in result.text) == (0, False)
+
+
+def test_start_does_not_mistake_a_slow_stop_for_a_running_set(raftctl, cluster):
+    cluster.keys[REQUEST] = stops.encode(Stop())
+    cluster.keys[report_of(APP, 1)] = agents.encode(agents.Report(agents.STOPPING, machine="1"))
+    result = raftctl("--timeout", "5s", "units", "start", "app")
+    assert (result.code, "is not running yet" in result.err) == (ExitCode.OUTCOME_UNKNOWN, True)
+
+
+def test_forget_keeps_the_stop_while_a_member_has_the_set(raftctl, cluster, stopped):
+    cluster.units.clear()
+    for node in ("node3", "former-member"):
+        cluster.keys[hosts_of(APP) + node] = ""
+    result = raftctl("units", "forget", "app")
+    assert REQUEST in cluster.keys
+    assert (result.code, "would then start on node3:" in result.err) == (ExitCode.REFUSED, True)
+    del cluster.keys[hosts_of(APP) + "node3"]
+    assert (raftctl("units", "forget", "app").code, REQUEST in cluster.keys) == (0, False)
+
+
+def test_the_history_shows_a_stop_that_has_prolonged_an_outage(raftctl, cluster, fake_node):
+    fake_node.answers["GetEvents"] = {"records": []}
+    store = cluster.store
+    cluster.units.clear()
+    cluster.keys[SERVICES + APP] = "{}"
+    changes = [
+        (place_of(APP, 5), "runs"),
+        (place_of(APP, 5), None),
+        (REQUEST, stops.encode(STOPPED._replace(confirmed=False))),
+        (REQUEST, stops.encode(STOPPED)),
+        (REQUEST, None),
+        (place_of(APP, 6), "runs"),
+        (place_of(APP, 6), None),
+    ]
+    for minute, (key, value) in enumerate(changes):
+        store.set(key, value, time_ms=NOON_MS + minute * 60_000)
+    events = [json.loads(line) for line in raftctl("events", "-o", "json").text.splitlines()]
+    outage, requested, ended, later_outage = (event for event in events if event["unit"])
+    assert "alice@node3 kept it stopped" in outage["text"]
+    assert requested["text"] == "alice@node3 requested the stop of app.service on all hosts"
+    assert (ended["kind"], later_outage["outage"]["stopped_by"]) == ("stop-ended", None)

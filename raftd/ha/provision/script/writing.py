@@ -11,12 +11,12 @@ from raftd.ha.provision.script.runtime import RUNTIME
 
 _HEADING = """\
 #!/bin/sh
+(
 # The sets, jobs and timers of a raftd host, as printed by `raftctl setup`. It may have passwords.
 # Run this script as root on a host that has joined the cluster. It checks everything first, adds
 # what is missing, and overwrites nothing. It does not copy software, data, the configuration of
 # services, or the node's own configuration.
 # The shell runs nothing before it has read the closing parenthesis in the last line.
-(
 """
 
 
