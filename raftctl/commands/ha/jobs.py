@@ -62,7 +62,8 @@ def jobs(
     """Show the status and run history of cluster-wide jobs.
 
     Lists the last run of each job of `raftctl once`, or the recent runs of the job NAME. DUE is the
-    end of the current period. HOSTS lists the members on which the job was set up.
+    end of the current period. If an installed job has not run yet, HOST lists the members that have
+    it.
 
     A job is overdue if a scheduled run is half a period late, if it has not run for twice its
     period, or after the time that `raftctl once --overdue` sets. In that case, check its timer and
@@ -104,13 +105,14 @@ def _list_jobs(connection: CommandConnection) -> None:
             row = [*_row(job, run, now_ms, is_last=True), Cell(due)]
         else:
             fields = {"job": job, "overdue": False}
-            row = [Cell(text) for text in (job, "-", "-", "-", "has not run yet", "-")]
+            texts = (job, "-", ",".join(nodes[job]), "-", "has not run yet", "-")
+            row = [Cell(text) for text in texts]
         if connection.json:
             printer.json(fields | {"hosts": nodes.get(job, [])})
         else:
-            rows.append([*row, Cell(",".join(nodes.get(job, ["-"])))])
+            rows.append(row)
     if rows:
-        heads = [*_HEADS, Column("DUE"), Column("HOSTS")]
+        heads = [*_HEADS, Column("DUE")]
         printer.lines(table.render(heads, rows, printer.columns, printer.paint))
     elif not connection.json:
         printer.lines(["no job has run"])

@@ -182,7 +182,7 @@ def test_manual_starts_conditions_and_lost_runs_with_real_systemd(host: Machine)
     # The condition's drop-in is added later, and sorts after raftd's.
     host.write(f"{units}/backup.service.d/zz.conf", "[Service]\nExecCondition=test -e /run/fit\n")
     host.sh("systemctl daemon-reload; systemctl start backup")
-    assert host.sh("raftctl jobs") == "no job has run"
+    assert "has not run yet" in host.sh("raftctl jobs")
     assert "unchanged" in host.sh("raftctl once --install backup --every 1d")
     host.sh("touch /run/fit; systemctl start backup; systemctl start backup")
     assert (runs(), host.sh("raftctl jobs").split()[-1]) == (2, "now")

@@ -47,7 +47,7 @@ def store(fake_node: InProcessDaemon, monkeypatch: pytest.MonkeyPatch) -> KeySto
 def test_the_table_shows_the_last_run_of_each_job_and_overdue_jobs(
     raftctl: Raftctl, golden: Golden
 ) -> None:
-    golden.check("jobs", raftctl("jobs", columns=110).text, columns=120)
+    golden.check("jobs", raftctl("jobs", columns=110).text, columns=110)
 
 
 def test_a_job_name_lists_the_last_runs_of_that_job(raftctl: Raftctl, golden: Golden) -> None:

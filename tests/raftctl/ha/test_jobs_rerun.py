@@ -65,7 +65,7 @@ def test_a_repeated_run_does_not_cancel_the_next_night(raftctl, store, starts, h
 def test_a_test_before_the_first_run_does_not_cancel_that_run(raftctl, store, starts, period):
     assert "No run of backup is recorded yet" in raftctl(*RERUN).text
     assert starts()
-    assert raftctl("jobs", columns=100).text.split()[-2] == "now"
+    assert raftctl("jobs", columns=100).text.split()[-1] == "now"
     store.clock.ms += 11 * HOUR_MS
     assert [starts("--every", period), starts("--every", period)] == [True, False]
 

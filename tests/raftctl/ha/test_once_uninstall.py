@@ -86,7 +86,7 @@ def test_an_installed_job_is_listed_with_its_hosts_until_it_is_uninstalled(
     raftctl, fake_node, store
 ):
     fake_node.answers["GetStatus"] = {"status": canned.healthy()}
-    assert raftctl("jobs").text.endswith("has not run yet  -    node1\n")
+    assert "backup  -      node1  -         has not run yet" in raftctl("jobs").text
     listed = json.loads(raftctl("jobs", "-o", "json").text)
     assert listed == {"job": "backup", "hosts": ["node1"], "overdue": False}
     assert "is set up on node1, and has not run yet" in raftctl("jobs", "backup").err
