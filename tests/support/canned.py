@@ -99,6 +99,7 @@ def healthy() -> dict[str, Any]:
         "findings": [],
         "grace_ms": 0,
         "restore_wait_ms": 0,
+        "stopped_units": [],
     }
 
 

@@ -211,6 +211,7 @@ def test_both_commands_show_an_outage_on_one_host_and_an_ongoing_one(daemon, raf
     listed = [json.loads(line) for line in raftctl("events", "-o", "json").text.splitlines()]
     past, ongoing = (each["outage"] for each in listed if each["kind"] == "outage")
     times = {"latest_ms": 3000, "start_ms": 3000, "end_ms": 5000, "duration_ms": 2000}
+    assert past.pop("stopped_by") is None
     assert past == {"previous": "a", "node": "a", "code": None, "earliest_ms": None, **times}
     assert (ongoing["start_ms"], ongoing["end_ms"]) == (6000, None)
     recent = raftctl("events", "--since", "1h", columns=200).text
