@@ -1,4 +1,4 @@
-"""`answer`: tells a running script what its own host has, as `raftctl setup --query WORDS`.
+"""`answer`: tells a running script what its own host has, through `raftctl setup --query`.
 
 A script of one release may run on a host with the next, so these queries must not change:
 

@@ -179,7 +179,7 @@ add_set() { # COMMAND...
     elif [ -z "$node" ] || [ -n "$lacks_needs" ]; then
         : # The causes have been reported.
     elif ! raftctl status >/dev/null 2>&1; then
-        problem "$unit cannot be added without a quorum: see \`raftctl status\`"
+        problem "$unit cannot be added without a quorum:" 'see `raftctl status`'
     elif [ -z "$lacks_files" ]; then
         reason=$("$@" --dry-run $force 2>&1 >/dev/null) || problem "${reason#raftctl: }"
     fi
