@@ -38,6 +38,7 @@ WAIT_S = DOWN_MS / 1000 + 10
 _PATIENCE_S = 5.0
 """How long an agent may need for its first report, or to notice that it has become eligible."""
 _NOTICE_S = 2.0
+"""How long a holder may need to report that it has begun to stop the set."""
 
 
 @click.command(cls=Command, examples="raftctl units stop nginx")
@@ -127,23 +128,40 @@ def _check_agents(connection: CommandConnection, name: str) -> None:
         queue = survey.units(connection).get(name, [])
         if any(candidate.status.is_held for candidate in queue):
             _refuse_hold(name)
-        reports = survey.reports(connection, {name: queue})
-        agents = [agent for agent in queue if agent.status is not QueueStatus.PART]
-        doubtful = sorted({agent.node for agent in agents if not reports[name, agent.node].machine})
-        if not doubtful:
-            return
-        if old := [node for node in doubtful if reports[name, node].phase]:
+        old_nodes, unreported_nodes = _doubtful_agents(connection, name, queue)
+        if old_nodes:
             refuse(
-                f"cannot stop {name}, because its agent on {' and '.join(old)} is from raftd 0.7"
-                " and would ignore the request: upgrade raftd there, and run"
+                f"cannot stop {name}, because its agent on {' and '.join(old_nodes)} is from raftd"
+                " 0.7 and would ignore the request: upgrade raftd there, and run"
                 f" `systemctl reload {quote(agent_of(name))}`"
             )
+        if not unreported_nodes:
+            return
         if elapsed_s >= _PATIENCE_S:
             break
     refuse(
-        f"cannot stop {name}, because its agent on {' and '.join(doubtful)} has not reported its"
-        " version: try again, or run `raftctl doctor` for advice"
+        f"cannot stop {name}, because its agent on {' and '.join(unreported_nodes)} has not"
+        " reported its version: try again, or run `raftctl doctor` for advice"
     )
+
+
+def _doubtful_agents(
+    connection: CommandConnection, name: str, queue: list[Candidate]
+) -> tuple[list[str], list[str]]:
+    """Return the nodes whose agents are from raftd 0.7, and those whose agents have no report."""
+    reports = survey.reports(connection, {name: queue})
+    nodes = {candidate.node for candidate in queue if candidate.status is not QueueStatus.PART}
+    old_nodes = []
+    unreported_nodes = []
+    for node in sorted(nodes):
+        report = reports[name, node]
+        if report.machine:  # Agents of raftd 0.7 do not report this field.
+            continue
+        if report.phase:
+            old_nodes.append(node)
+        else:
+            unreported_nodes.append(node)
+    return old_nodes, unreported_nodes
 
 
 def _request(connection: CommandConnection, name: str) -> None:
