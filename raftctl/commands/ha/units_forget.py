@@ -56,7 +56,7 @@ def _refuse_if_stop_is_needed(connection: CommandConnection, name: str) -> None:
     if name not in below(connection, STOPS):
         return
     status = connection.do(node_calls.status())
-    nodes = sorted(filter(status.member, set_hosts.read(connection).get(name, ())))
+    nodes = sorted(set_hosts.members(connection, status, name))
     if nodes:
         refuse(
             f"{name} is stopped, but would then start on {' or '.join(nodes)}: first run"

@@ -12,6 +12,7 @@ from raftd.ha.cluster import conditional, survey
 from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.cluster.keys import below
 from raftd.ha.systemd.unit import ip_of
+from raftd.reports import ClusterStatus
 from raftd.workloads import host_records
 from raftd.workloads.keys import SETS, hosts_of
 
@@ -19,6 +20,11 @@ from raftd.workloads.keys import SETS, hosts_of
 def read(connection: NodeConnection) -> dict[str, set[str]]:
     """Return the nodes of each unit, including former members."""
     return host_records.set_hosts(below(connection, SETS))
+
+
+def members(connection: NodeConnection, status: ClusterStatus, unit: str) -> set[str]:
+    """Return the current members that are recorded as hosts of the unit."""
+    return {node for node in read(connection).get(unit, ()) if status.member(node)}
 
 
 def unit_named(connection: NodeConnection, word: str, node: str) -> str | None:

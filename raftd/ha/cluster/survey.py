@@ -181,16 +181,11 @@ def ip_in(word: str) -> str:
         return ""
 
 
-def forget(
-    connection: NodeConnection, name: str, *, keeps_needs: bool = False, keeps_stop: bool = False
-) -> bool:
+def forget(connection: NodeConnection, name: str, *, keeps_needs: bool = False) -> bool:
     """Delete the records of a unit that has no agent, and return whether it had any. Raises
     Failure, with the status COMPARE_FAILED if an agent has appeared or a record has changed.
 
-    With `keeps_needs`, the set's needs and claim stay, for hosts whose agents are only absent. With
-    `keeps_stop`, a stopped set keeps all records, because such a host would start it."""
-    if keeps_stop and name in below(connection, STOPS):
-        return False
+    With `keeps_needs`, the set's needs and claim stay, for hosts whose agents are only absent."""
     records = revisions(connection, hosts_of(name) if keeps_needs else f"{SETS}{name}/")
     for prefix in (SERVICES, HOLDERS, PREFERENCES, MOVES, STOPS):
         key = prefix + name

@@ -23,7 +23,7 @@ from raftd.ha.systemd.storage import find_storage, in_stop_order
 from raftd.ha.systemd.unit import TRIGGERS, ip_of, query
 from raftd.ha.systemd.unit_set import Graph, SetUnit, discover
 from raftd.reports import ClusterStatus
-from raftd.workloads.keys import DRAINED, HOLDS, MOVES
+from raftd.workloads.keys import DRAINED, HOLDS, MOVES, STOPS
 from raftd.workloads.services import Candidate
 from raftd.workloads.status import QueueStatus
 
@@ -50,9 +50,9 @@ def cluster_status(connection: NodeConnection) -> ClusterStatus:
 def forget_host(connection: NodeConnection, status: ClusterStatus, name: str) -> None:
     """Record that this host, on which nothing of the set is left, should no longer have it. If it
     was the set's last member, also delete the cluster's records of the set. Raises Failure."""
-    others = set_hosts.read(connection).get(name, set()) - {status.node}
+    others = set_hosts.members(connection, status, name) - {status.node}
     set_hosts.delete(connection, name, status.node)
-    if not any(map(status.member, others)) and name not in survey.units(connection):
+    if not others and name not in survey.units(connection):
         is_complete = all(member.reachable for member in status.members)
         keeps_needs = not is_complete or bool(survey.pinned_data(connection, name))
         survey.forget(connection, name, keeps_needs=keeps_needs)
@@ -68,6 +68,7 @@ class Removal:
         self._connection = connection
         self._name = name
         self._graph = graph
+        self._status = status
         self._node = status.node
         self._files = Files(name)
         self._own = OwnFiles(name)
@@ -76,7 +77,6 @@ class Removal:
         nodes = status.members if self.is_member else ()
         self.unreachable = [node.name for node in nodes if not node.reachable]
         """The members that may have an agent although they are not in the queue."""
-        self._other_members = {node.name for node in nodes} - {status.node}
         self.absent_hosts: list[str] = []
         """The members that still have the set after the last agent has left the queue."""
         self.local_data: tuple[str, ...] = ()
@@ -315,7 +315,8 @@ class Removal:
         the set, or if a later `units add` on another host would otherwise use outdated data."""
         self.local_data = survey.pinned_data(self._connection, self._name)
         keeps_needs = bool(self.unreachable or self.local_data)
-        hosts = set_hosts.read(self._connection).get(self._name, set())
-        self.absent_hosts = sorted(hosts & self._other_members)
-        keeps_stop = bool(self.absent_hosts)
-        survey.forget(self._connection, self._name, keeps_needs=keeps_needs, keeps_stop=keeps_stop)
+        hosts = set_hosts.members(self._connection, self._status, self._name)
+        self.absent_hosts = sorted(hosts - {self._node})
+        if self.absent_hosts and self._name in below(self._connection, STOPS):
+            return  # Without the stop request, such a host would start the set.
+        survey.forget(self._connection, self._name, keeps_needs=keeps_needs)
