@@ -17,8 +17,8 @@ PIP_COMPILE = $(BIN)/pip-compile --quiet $(UPGRADE) --generate-hashes --allow-un
 	--no-config --no-emit-index-url --no-emit-find-links --no-emit-trusted-host --pip-args=--isolated
 
 .PHONY: help demo check fix test test-short clean \
-	test-long test-mutations test-upgrade test-clients test-model test-lower-bounds simulate \
-	test-system test-lab bench bench-lab docs picture deb release release-check lock
+	test-long test-mutations test-mutants test-upgrade test-clients test-model test-lower-bounds \
+	simulate test-system test-lab bench bench-lab docs picture deb release release-check lock
 .DELETE_ON_ERROR:
 
 define HELP
@@ -34,6 +34,7 @@ Everyday work:
 Longer tests:
   test-long        Run the real-time tests, and more seeds.
   test-mutations   Break each safety rule, and expect a failure. ONLY=agent/
+  test-mutants     Try random mutants of the safety code. SEED=7 COUNT=100
   test-upgrade     Upgrade real nodes, and open the data of all releases.
   test-lower-bounds
                    Test with the oldest allowed dependencies. TESTS=FILES
@@ -94,6 +95,9 @@ test-long: $(VENV)/dev.stamp
 
 test-mutations: $(VENV)/dev.stamp
 	$(BIN)/python -m tests.safety $(call option,ONLY,only)
+
+test-mutants: $(VENV)/dev.stamp
+	$(BIN)/python -m tests.safety.sampling $(call option,SEED,seed) $(call option,COUNT,count) $(value ARGS)
 
 # The oldest versions that pyproject.toml allows, in an environment of their own (needs the network).
 OLDEST := build/lower-bounds
