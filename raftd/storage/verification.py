@@ -10,8 +10,8 @@ does not depend on the node being idle:
 * A fault counts only if its file is still in use afterwards, because compaction deletes files.
 
 The page cache would hide a fault on the disk, so all reads bypass it. The pages that saves need
-stay cached. Other pages are dropped first, because a file system may serve even direct reads from
-the cache, as btrfs does for compressed data.
+stay cached. The other pages of the log and the snapshot are dropped first, because a file system
+may serve even direct reads from the cache, as btrfs does for compressed data.
 """
 
 from __future__ import annotations

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -30,10 +31,17 @@ def running_nodes(monkeypatch: pytest.MonkeyPatch) -> set[str]:
     return names
 
 
+@pytest.fixture(scope="session")
+def original_directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    path = tmp_path_factory.mktemp("original") / "n1"
+    fill(path)
+    return path
+
+
 @pytest.fixture
-def directory(tmp_path: Path) -> Path:
+def directory(original_directory: Path, tmp_path: Path) -> Path:
     """The data directory of n1, which was stopped cleanly."""
-    fill(tmp_path / "n1")
+    shutil.copytree(original_directory, tmp_path / "n1")
     return tmp_path / "n1"
 
 

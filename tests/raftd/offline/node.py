@@ -44,14 +44,15 @@ def fill(path: Path) -> None:
     disk.close()
 
 
-def put(index: int) -> Entry:
+def put(index: int, term: int = 1) -> Entry:
     """Put the entry's own index as the value of one of ten keys."""
-    return entry(index, commands.Put(f"key{index % 10}".encode(), str(index).encode().ljust(60)))
+    command = commands.Put(f"key{index % 10}".encode(), str(index).encode().ljust(60))
+    return entry(index, command, term)
 
 
-def entry(index: int, command: commands.Command) -> Entry:
+def entry(index: int, command: commands.Command, term: int = 1) -> Entry:
     payload = encode_command(Command(index.to_bytes(8), 0, "n1", commands.encode(command)))
-    return record.decode(record.encode(index, 1, EntryType.COMMAND, payload, 1_790_000_000_000))
+    return record.decode(record.encode(index, term, EntryType.COMMAND, payload, 1_790_000_000_000))
 
 
 def reopen(directory: Path) -> Disk:

@@ -11,12 +11,18 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
+from raftd.raft.configuration import Configuration
+from raftd.raft.log import EntryType
+from raftd.raft.persistent import HardState, SnapshotMetadata
 from raftd.state_machine.replay import committed
 from raftd.state_machine.sqlite import SqliteState
 from raftd.storage import backup
-from raftd.storage.disk import DirectoryDamaged
+from raftd.storage.disk import DirectoryDamaged, Disk
+from raftd.wire import record
 from tests.raftd.offline.node import LAST, MEMBERS, configuration, put, raftd, reopen, value
+from tests.raftd.storage.node import configuration_entry, metadata
 
 SAVED = LAST + 5
 """The last entry of the log. The state has only applied the entries up to LAST."""
@@ -119,6 +125,106 @@ def test_the_backup_is_a_correct_state_whichever_other_files_are_corrupt(
         assert last >= (LAST if needs_log else SAVED), seed
         assert keys_in(file) == keys_after(last), seed
         assert content(copy) == before, seed
+
+
+def install(disk: Disk, snapshot: SnapshotMetadata) -> None:
+    path = disk.snapshot_path()
+    path.write_bytes(b"state")
+    disk.install_snapshot(path, snapshot)
+
+
+def replace_the_last_applied_entry(disk: Disk) -> None:
+    disk.save(HardState(2), [put(index, term=2) for index in range(LAST, SAVED)])
+
+
+def end_before_the_state(disk: Disk) -> None:
+    disk.save(None, [put(LAST - 1)])
+
+
+def begin_after_the_state(disk: Disk) -> None:
+    install(disk, metadata(LAST + 1, 2))
+    disk.save(HardState(2), [put(LAST + 2, term=2)])
+
+
+def add_a_command_of_the_first_release(disk: Disk, index: int = LAST + 1) -> None:
+    old = record.encode(index, 1, EntryType.COMMAND, b"\x93\x00\xa1a\xc4\x00", 0)
+    disk.save(None, [record.decode(old), put(index + 1)])
+
+
+def change_the_cluster(disk: Disk) -> None:
+    identity = replace(disk.identity, cluster_id=b"another cluster.")
+    disk._directory.store(replace(disk.document, identity=identity))
+
+
+def corrupt_the_identity(disk: Disk) -> None:
+    flip(disk.path / "node-id", 30)
+
+
+LOG_PROBLEMS = {
+    replace_the_last_applied_entry: f"the log lacks the last applied entry, {LAST}",
+    end_before_the_state: f"the log lacks the last applied entry, {LAST}",
+    begin_after_the_state: f"the log begins at index {LAST + 2}",
+    add_a_command_of_the_first_release: "raftd 0.1.0 may have skipped some of its commands",
+    change_the_cluster: "this segment belongs to another cluster",
+    corrupt_the_identity: "node-id: the file is missing or corrupt",
+}
+
+
+@pytest.mark.parametrize("change", LOG_PROBLEMS)
+def test_a_log_that_does_not_continue_the_state_is_not_applied(compacted, tmp_path, change):
+    disk = reopen(compacted)
+    change(disk)
+    disk.close(clean=False)
+    saved = raftd("recover", compacted, "--to", tmp_path / "backup", "--stale")
+    assert f"not applied after entry {LAST}: " in saved.stdout
+    assert LOG_PROBLEMS[change] in saved.stdout
+    info = backup.verify(tmp_path / "backup")
+    assert (info.last_included_index, info.last_included_term) == (LAST, 1)
+    assert keys_in(tmp_path / "backup") == keys_after(LAST)
+
+
+def test_the_log_is_applied_if_the_state_covers_the_first_releases_commands(directory, tmp_path):
+    with closing(reopen(directory)) as disk:
+        add_a_command_of_the_first_release(disk, LAST)
+    saved = raftd("recover", directory, "--to", tmp_path / "backup", "--stale")
+    assert "applied up to its end" in saved.stdout
+    assert keys_in(tmp_path / "backup") == keys_after(LAST + 1)
+
+
+def test_the_members_come_from_the_newest_intact_file(directory, tmp_path):
+    def only(name):
+        return Configuration((name,), addresses={name: MEMBERS[name]})
+
+    def salvaged(name):
+        assert raftd("recover", directory, "--to", tmp_path / name, "--stale").exit_code == 0
+        info = backup.verify(tmp_path / name)
+        return info.node, list(info.members)
+
+    with closing(reopen(directory)) as disk:
+        install(disk, SnapshotMetadata(30, 1, only("n2")))
+        disk.save(None, [configuration_entry(LAST + 1, 1, only("n1"))])
+        disk.save(None, [configuration_entry(LAST + 2, 1, only("n3"))])
+    assert salvaged("from-log") == ("n1", ["n3"])
+    shutil.rmtree(directory / "wal")
+    assert salvaged("from-snapshot") == ("n1", ["n2"])
+    flip(next(directory.glob("snapshots/*.meta")), 30)
+    assert salvaged("from-identity") == ("n1", list(MEMBERS))
+    flip(directory / "node-id", 30)
+    assert salvaged("unknown") == ("an unknown node", [])
+
+
+def test_a_state_whose_index_disagrees_with_its_table_is_refused(directory, tmp_path):
+    """SQLite's quick check does not compare indexes with their tables."""
+    state = directory / "state" / "kv.db"
+    with closing(sqlite3.connect(state, isolation_level=None)) as connection:
+        connection.execute("UPDATE items SET lease = 7 WHERE key = ?", (b"key1",))
+        query = "SELECT rootpage FROM sqlite_schema WHERE name = 'leased'"
+        (page,) = connection.execute(query).fetchone()
+        (page_size,) = connection.execute("PRAGMA page_size").fetchone()
+    flip(state, page * page_size - 1)
+    result = raftd("recover", directory, "--to", tmp_path / "backup", "--stale")
+    assert result.exit_code == 65
+    assert "missing from index" in result.stderr
 
 
 @pytest.mark.parametrize("fault", ["missing", "empty", "truncated", "header", "page"])

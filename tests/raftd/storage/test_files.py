@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import errno
+import os
 from pathlib import Path
+from random import Random
 
 import pytest
 
@@ -95,3 +97,67 @@ def test_a_lock_is_held_once_until_it_is_closed(tmp_path: Path) -> None:
     again = files.lock(tmp_path / "lock")
     assert again is not None
     files.close(again)
+
+
+def test_real_syncs_and_cache_drops_reach_the_kernel(tmp_path, monkeypatch) -> None:
+    calls = []
+
+    def record(name):
+        def call(handle, *arguments):
+            calls.append((name, Path(f"/proc/self/fd/{handle}").resolve(), *arguments))
+
+        monkeypatch.setattr(os, name, call)
+
+    for name in ("fsync", "fdatasync", "posix_fadvise"):
+        record(name)
+    files, path = RealFiles(), tmp_path / "file"
+    handle = files.create(path)
+    files.fsync(handle)
+    files.fdatasync(handle)
+    files.fsync_dir(tmp_path)
+    files.uncached().drop_cache(handle, 8192)
+    files.close(handle)
+    assert calls == [
+        ("fsync", path),
+        ("fdatasync", path),
+        ("fsync", tmp_path),
+        ("posix_fadvise", path, 0, 8192, os.POSIX_FADV_DONTNEED),
+    ]
+
+
+def record_opens(monkeypatch, direct_error: int) -> list[bool]:
+    """Make O_DIRECT fail with that error. The list shows whether each open has used the flag."""
+    opens = []
+    real_open = os.open
+
+    def recording_open(path, flags, mode):
+        opens.append(bool(flags & os.O_DIRECT))
+        if flags & os.O_DIRECT:
+            raise OSError(direct_error, os.strerror(direct_error))
+        return real_open(path, flags, mode)
+
+    monkeypatch.setattr(os, "open", recording_open)
+    return opens
+
+
+def test_uncached_reads_use_the_cache_only_if_o_direct_is_unsupported(tmp_path, monkeypatch):
+    (tmp_path / "file").write_bytes(b"data")
+    files = RealFiles().uncached()
+    with monkeypatch.context() as patch:
+        opens = record_opens(patch, errno.EINVAL)
+        assert files.read_file(tmp_path / "file", 10) == b"data"
+    assert opens == [True, False]
+    with monkeypatch.context() as patch, pytest.raises(OSError, match="Input/output error"):
+        record_opens(patch, errno.EIO)
+        files.read_file(tmp_path / "file", 10)
+
+
+def test_uncached_reads_return_any_range_of_a_file(tmp_path) -> None:
+    data = Random(1).randbytes(300_001)
+    (tmp_path / "file").write_bytes(data)
+    files = RealFiles().uncached()
+    handle = files.open(tmp_path / "file")
+    for offset in (0, 1, 65_535, 65_536, 300_000, 300_001, 400_000):
+        for size in (1, 512, 65_536, 1 << 20):
+            assert files.read_all(handle, size, offset) == data[offset : offset + size]
+    files.close(handle)

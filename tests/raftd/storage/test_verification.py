@@ -278,6 +278,10 @@ def test_a_snapshot_that_is_sent_in_chunks_is_verified_by_the_last_chunk(offsets
     assert [damage.file for damage in noted] == [disk.snapshot_file]
 
 
+def files_of_the_node(files: SimulatedFiles):
+    return [path for path, file in files.seen.items() if file.content and path.name != "lock"]
+
+
 def with_page_cache(files: SimulatedFiles) -> SimulatedFiles:
     """Make `files` a page cache, and return the disk behind it, which has the same contents."""
     on_disk = SimulatedFiles(
@@ -290,12 +294,63 @@ def with_page_cache(files: SimulatedFiles) -> SimulatedFiles:
 def test_a_flipped_bit_is_found_in_each_file_although_the_page_cache_is_intact() -> None:
     files, disk = specimen()
     disk.note_standing(Standing(drained=True))
-    paths = [path for path, file in files.seen.items() if file.content and path.name != "lock"]
+    paths = files_of_the_node(files)
     assert {"hard-state", "node-id", "peers", "standing"} < {path.name for path in paths}
     for path in paths:
         for offset in (20, 4096 if path.name == "hard-state" else files.size(path) - 1):
             with_page_cache(files).flip(path, offset, 0)
             assert [damage.file for damage in verify(disk)] == [path], offset
+
+
+class DirectReadsFromCache(SimulatedFiles):
+    """A disk whose reads return the bytes in `cache` until they are dropped, as on btrfs."""
+
+    def __init__(self, cache: SimulatedFiles) -> None:
+        super().__init__(cache.image())
+        self.dropped = {}
+        """For each file, how many of its first bytes are no longer cached."""
+        self._cache = cache
+        cache.uncached = lambda: self
+
+    def drop_cache(self, handle, size):
+        path, _ = self.handles[handle]
+        self.dropped[path] = size
+
+    def pread(self, handle, size, offset):
+        path, _ = self.handles[handle]
+        uncached_bytes = self.dropped.get(path, 0) - offset
+        if uncached_bytes > 0:
+            return super().pread(handle, min(size, uncached_bytes), offset)
+        return bytes(self._cache.seen[path].content[offset : offset + size])
+
+
+def test_a_flipped_bit_is_found_although_direct_reads_come_from_the_page_cache() -> None:
+    files, disk = specimen()
+    *sealed, active = disk._wal.segments_in_use()
+    sizes = {segment.path: segment.header.size for segment in sealed}
+    sizes[active.path] = active.used
+    sizes[disk.snapshot_file] = disk.snapshot.size
+    for path, size in sizes.items():
+        for offset in (0, 600, size - 1):
+            DirectReadsFromCache(files).flip(path, offset, 0)
+            assert [damage.file for damage in verify(disk)] == [path], offset
+
+
+def test_the_pages_that_saves_need_stay_cached() -> None:
+    files, disk = specimen()
+    on_disk = DirectReadsFromCache(files)
+    assert verify(disk) == []
+    active = disk._wal.segments_in_use()[-1]
+    assert on_disk.dropped[active.path] == active.used < active.header.size
+    assert disk.path / "hard-state" not in on_disk.dropped
+
+
+def test_a_verification_reads_nothing_through_the_page_cache_and_closes_all_files() -> None:
+    files, disk = specimen()
+    on_disk = with_page_cache(files)
+    fail_reads(files, errno.ENOMEM)
+    assert verify(disk) == []
+    assert on_disk.handles == {}
 
 
 @pytest.mark.parametrize("name", ["hard-state", "node-id", "peers", "standing"])
