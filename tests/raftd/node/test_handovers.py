@@ -5,15 +5,19 @@ from __future__ import annotations
 import json
 
 import pytest
+import trio
 
+from raftd.errors import NoQuorum
+from raftd.raft.messages import AppendEntriesRequest
 from raftd.state_machine.kv import commands
 from raftd.state_machine.kv.commands import LeaseClose, LeaseGrant, LeaseRevoke, Put
 from raftd.wire.client_messages import Handover
 from raftd.workloads import services
-from raftd.workloads.keys import HOLDERS, HOLDS, SERVICES, claim_of, place_of
+from raftd.workloads.keys import DRAINED, HOLDERS, HOLDS, SERVICES, claim_of, place_of
 from raftd.workloads.set_records import DataClaim
 from raftd.workloads.status import QueueStatus
 from tests.raftd.node.cluster import running
+from tests.raftd.node.faults import hold
 
 UNIT = "app.service"
 MOVE_KEY = f"{SERVICES}{UNIT}"
@@ -115,6 +119,70 @@ async def test_a_standby_notices_a_hold_that_begins_during_its_test_write(host, 
     assert await request(host, "ask", holder) == "held"
 
 
+async def test_a_member_offers_only_an_eligible_standby(host):
+    holder = await join_queue(host, QueueStatus.WAITS)
+    assert await request(host, "ask", holder) == "no"
+    await join_queue(host, QueueStatus.UNFIT)
+    closed = await join_queue(host, QueueStatus.WAITS)
+    await write(host, LeaseClose(closed, "maintenance"))
+    assert await request(host, "ask", holder) == "no"
+    await join_queue(host, QueueStatus.WAITS)
+    assert await request(host, "ask", holder) == "yes"
+    await host.put(f"{DRAINED}{host.name}", "")
+    assert await request(host, "ask", holder) == "no"
+    question = Handover("ask", UNIT, holder, allow_drained=True)
+    response = await host.node.handovers.handle(host.name, question)
+    assert response.handover == "yes"
+
+
+async def test_a_release_without_a_reason_records_none(host):
+    holder = await join_queue(host, QueueStatus.RUNS)
+    await host.node.handovers.handle(host.name, Handover("release", UNIT, holder))
+    assert not await is_in_queue(host, holder)
+    assert await host.get(MOVE_KEY) is None
+
+
+# ---- between nodes
+
+
+async def test_a_lagging_member_does_not_decide_from_its_own_state(tmp_path):
+    async with running(tmp_path) as cluster:
+        leader = await cluster.leader()
+        member, _ = await cluster.followers()
+        holder = await join_queue(leader, QueueStatus.RUNS)
+        assert await is_in_queue(member, holder)
+        healed = hold(cluster, member, lambda message: isinstance(message, AppendEntriesRequest))
+        await write(leader, HOLD)
+        response = member.node.handovers.handle(leader.name, Handover("release", UNIT, holder))
+        await trio.sleep(0.1)
+        healed.set()
+        assert (await response).handover == "held"
+        assert await is_in_queue(leader, holder)
+
+
+async def test_a_holder_finds_the_standby_and_releases_through_a_healthy_member(tmp_path):
+    async with running(tmp_path) as cluster:
+        leader = await cluster.leader()
+        host, other = await cluster.followers()
+        handovers = host.node.handovers
+        holder = await join_queue(host, QueueStatus.RUNS)
+        assert await handovers.find_standby(UNIT, holder, allow_drained=False, timeout=5) is None
+        await join_queue(leader, QueueStatus.WAITS)
+
+        cluster.network.blocked = {(host.name, other.name)}
+        with trio.fail_after(1):  # the silent member delays nothing
+            standby = await handovers.find_standby(UNIT, holder, allow_drained=False, timeout=5)
+        assert standby == leader.name
+
+        cluster.network.blocked.add((host.name, leader.name))
+        with pytest.raises(NoQuorum, match="no other member"):
+            await handovers.release(UNIT, holder, "failed", 0.2)
+        cluster.network.blocked.remove((host.name, leader.name))
+        with trio.fail_after(1):
+            assert await handovers.release(UNIT, holder, "failed", 5) == "yes"
+        assert not await is_in_queue(leader, holder)
+
+
 # ---- the claim of a set's disks
 
 
@@ -158,3 +226,27 @@ async def test_a_release_keeps_a_claim_that_has_just_been_written(host, monkeypa
     before_next_write(host, monkeypatch, Put(CLAIM_KEY.encode(), b"written by the successor"))
     await request(host, "release", holder)
     assert await host.get(CLAIM_KEY) == "written by the successor"
+
+
+async def test_the_claim_is_released_before_the_next_host_gets_the_lock(host):
+    holder = await join_queue(host, QueueStatus.RUNS)
+    await claim_disk(host, holder)
+    propose = host.node.writes.propose
+
+    async def check_and_propose(body, **options):
+        assert await is_in_queue(host, holder), "the revocation must be the last write"
+        return await propose(body, **options)
+
+    host.node.writes.propose = check_and_propose
+    assert await request(host, "release", holder) == "yes"
+    assert not await is_disk_claimed(host)
+
+
+async def test_a_member_whose_state_has_diverged_releases_nothing(host, monkeypatch):
+    holder = await join_queue(host, QueueStatus.RUNS)
+    await claim_disk(host, holder)
+    with monkeypatch.context() as patch:
+        patch.setattr(host.node.core.health, "wrong_state", "its state has diverged")
+        assert await request(host, "release", holder) == "no"
+    assert await is_in_queue(host, holder)
+    assert await is_disk_claimed(host)

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import errno
 import fcntl
+import math
 import os
 import signal
 import struct
@@ -12,6 +13,7 @@ import subprocess
 import sys
 import time
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -25,20 +27,6 @@ from raftd.ha.fence.files import FenceFiles, WatchdogFiles
 from tests.support.paths import REPOSITORY
 from tests.support.processes import locked_kib
 from tests.support.waiting import wait_until
-
-
-@pytest.fixture
-def top(tmp_path):
-    for each in ("dev", "run/raftd-elect", "etc/raftd/elected", "sys/dev/char/1:3", "proc"):
-        (tmp_path / each).mkdir(parents=True)
-    return tmp_path
-
-
-@pytest.fixture
-def fifo(top):
-    os.mkfifo(top / "dev/dog")
-    with os.fdopen(os.open(top / "dev/dog", os.O_RDWR | os.O_NONBLOCK), "rb", 0) as file:
-        yield file
 
 
 def test_the_agent_kills_a_set_at_the_time_when_the_daemon_considers_it_late():
@@ -87,19 +75,20 @@ def test_an_unsuitable_device_is_refused_before_it_is_opened(top, nowayout, word
 
 @pytest.fixture
 def driver(top, monkeypatch):
-    """/dev/dog looks like a real watchdog. Its driver rejects timeouts below `least_s`."""
+    """/dev/dog looks like a real watchdog. Its driver rejects timeouts below `least_s`, and rounds
+    the others up to a multiple of `step_s`."""
     (top / "dev/dog").symlink_to(os.devnull)
     (top / "sys/dev/char/1:3/nowayout").write_text("0\n")
-    driver = SimpleNamespace(least_s=1, timeout_s=30)
+    driver = SimpleNamespace(least_s=1, step_s=1, timeout_s=30, options=0x8180, name=b"iTCO_wdt")
 
     def ioctl(_file, request, argument):
         if request & 0xFF == 0:  # WDIOC_GETSUPPORT
-            return struct.pack("II32s", 0x8180, 0, b"iTCO_wdt")
+            return struct.pack("II32s", driver.options, 0, driver.name)
         if request & 0xFF == 6:  # WDIOC_SETTIMEOUT
             (seconds,) = struct.unpack("i", argument)
             if seconds < driver.least_s:
                 raise OSError(errno.EINVAL, "Invalid argument")
-            driver.timeout_s = seconds
+            driver.timeout_s = math.ceil(seconds / driver.step_s) * driver.step_s
         return struct.pack("i", driver.timeout_s)
 
     monkeypatch.setattr(fcntl, "ioctl", ioctl)
@@ -117,10 +106,73 @@ def test_the_timeout_is_shortened_as_far_as_the_driver_allows(top, driver, least
         assert driver.timeout_s == timeout_s
 
 
-def test_a_driver_that_needs_a_long_timeout_is_refused(top, driver):
-    driver.least_s = 30
-    with pytest.raises(UnusableWatchdog, match="rejects a timeout of 5 s"):
+@pytest.fixture
+def operations(driver, monkeypatch):
+    """What the daemon does to the device: each write with the timeout in effect, and "close"."""
+    operations = []
+    recording = SimpleNamespace(**vars(os))
+    recording.write = lambda _file, data: operations.append((data, driver.timeout_s))
+
+    def close(file):
+        operations.append("close")
+        os.close(file)
+
+    recording.close = close
+    monkeypatch.setattr("raftd.ha.fence.device.os", recording)
+    return operations
+
+
+def test_each_feed_has_its_own_timeout_and_a_disarmed_device_can_be_used_again(top, operations):
+    device = Device("dog", str(top))
+    for timeout_s in (5, 3, 1, 5):
+        device.feed(timeout_s)
+    device.disarm()
+    assert operations == [(b".", 5), (b".", 3), (b".", 3), (b".", 5), (b"V", 5), "close"]
+    device.feed()
+    device.disarm()
+    assert operations[6:] == [(b".", 5), (b"V", 5), "close"]
+
+
+def test_a_timeout_that_the_driver_rounds_up_does_not_count_as_shorter(top, driver):
+    driver.step_s = 5
+    device = Device("dog", str(top))
+    device.feed()
+    assert device.shortest_s == 5
+
+
+@pytest.mark.parametrize(
+    "traits, words",
+    [
+        ({"least_s": 30}, "rejects a timeout of 5 s"),
+        ({"step_s": 2}, "has a timeout of 6 s"),
+        ({"options": 0x8080}, "does not support magic close"),
+        ({"options": 0x8080, "name": b"IPMI"}, "does not support magic close"),
+    ],
+)
+def test_an_unsuitable_driver_is_refused_and_disarmed(top, driver, operations, traits, words):
+    vars(driver).update(traits)
+    with pytest.raises(UnusableWatchdog, match=words):
         Device("dog", str(top)).feed()
+    assert operations == [(b"V", driver.timeout_s), "close"]
+
+
+def test_the_ipmi_driver_need_not_advertise_magic_close(top, driver, operations, monkeypatch):
+    monkeypatch.setattr("raftd.ha.fence.device.find", lambda *_: (f"{top}/dev/dog", True))
+    driver.options = 0x8080
+    driver.name = b"IPMI"
+    Device(IPMI, str(top)).feed()
+    assert operations == [(b".", 5)]
+
+
+@pytest.mark.parametrize(
+    "number, words", [(errno.EBUSY, "another program uses it"), (errno.EACCES, "no access")]
+)
+def test_a_device_that_cannot_be_opened_is_refused(top, operations, monkeypatch, number, words):
+    failure = OSError(number, "no access")
+    monkeypatch.setattr("raftd.ha.fence.device.os.open", Mock(side_effect=failure))
+    with pytest.raises(UnusableWatchdog, match=words):
+        Device("dog", str(top)).feed()
+    assert operations == []
 
 
 def test_only_a_real_watchdog_lets_the_daemon_reset_the_host(top, driver):
