@@ -84,3 +84,30 @@ async def test_followers_ask_on_demand_and_do_not_wait_for_a_silent_voter(
         with trio.fail_after(0.2):
             await clocks.refresh(node.core, node.peers)
         assert node.core.clock.is_current
+
+
+async def test_a_comparison_expires_but_its_time_keeps_advancing(autojump_clock):
+    await trio.sleep(100)
+    clock = Clock(lambda: NOW + 3600 + trio.current_time())
+    assert clock.bounds() == (NOW + 3700, NOW + 3700)
+    compare(clock, [NOW] * 2, 3)
+    assert (clock.compared_at, clock.is_current) == (100, True)
+    await trio.sleep(INTERVAL)
+    later = NOW + INTERVAL
+    assert (clock.now(), clock.reached(), clock.bounds()) == (later, later, (later, later))
+    assert (clock.is_current, clock.has_jumped) == (False, False)
+
+
+@pytest.mark.parametrize("error", [-TOLERANCE, TOLERANCE])
+async def test_an_own_clock_within_the_tolerance_is_used(autojump_clock, error):
+    clock = Clock(lambda: NOW + error)
+    compare(clock, [NOW] * 2, 3)
+    assert clock.now() == NOW + error
+
+
+@pytest.mark.parametrize("times", [(NOW + 1, NOW + 2), (NOW + 100, NOW + 200), (NOW - 99, NOW - 9)])
+async def test_an_agreement_or_a_contradiction_replaces_an_earlier_result(autojump_clock, times):
+    clock = Clock(lambda: NOW)
+    compare(clock, [NOW] * 3, 3)
+    compare(clock, times, 3)
+    assert clock.bounds() == times

@@ -10,7 +10,7 @@ from contextlib import closing
 import pytest
 
 from raftd.raft.log import EntryType
-from raftd.state_machine import batches, pace, sqlite
+from raftd.state_machine import batches, database, pace, sqlite
 from raftd.state_machine.errors import StateError
 from raftd.state_machine.kv import commands as kv
 from raftd.state_machine.kv import queries
@@ -130,3 +130,26 @@ def test_nodes_take_turns_at_checkpoints(tmp_path, monkeypatch):
                     turns.append((index, node))
     assert [node for _, node in sorted(turns)][:9] == [2, 1, 0] * 3
     assert all(b[0] - a[0] > 3 for a, b in itertools.pairwise(sorted(turns)))
+
+
+def test_a_reader_sees_the_state_at_its_creation(state):
+    with closing(state.reader()) as reader:
+        put(state)
+        state.flush()
+        assert database.position(reader)[0] == 5
+
+
+def test_a_slow_batch_and_a_new_context_follow_the_uncommitted_entries(state, tmp_path):
+    apply_entries(state, [entry(6)])
+    assert (committed(tmp_path), state.wants_flush) == (6, False)
+    put(state)
+    state.keep(state.context)
+    assert (committed(tmp_path), state.wants_flush) == (7, False)
+
+
+def test_closing_commits_the_waiting_entries(tmp_path):
+    with closing(SqliteState(tmp_path / "state")) as state:
+        for _ in range(3):
+            put(state)
+        assert state.wants_flush
+    assert committed(tmp_path) == 3

@@ -6,12 +6,14 @@ import errno
 import os
 import sqlite3
 import threading
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from raftd.state_machine import sqlite
+from raftd.state_machine import copies, database, sqlite
 from raftd.state_machine.kv.commands import Range
+from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.state_machine.sqlite import SqliteState
 from raftd.state_machine.state_machine import StateLost
 from tests.raftd.state_machine.numbered_keys import fill, items, numbered
@@ -131,3 +133,66 @@ def test_a_restore_durably_removes_the_old_write_ahead_log_first(
     assert syncs.names == ["kv.db.new", "state", "state", "state"]
     assert store.last_applied == 0
     store.close()
+
+
+def stored_position(path: Path) -> int:
+    """Return the last entry in the file itself, without its write-ahead log."""
+    with closing(database.connect(path, mode="ro", immutable=True)) as connection:
+        return database.position(connection)[0]
+
+
+def test_each_phase_of_a_checkpoint_copies_the_write_ahead_log(tmp_path, monkeypatch):
+    with closing(SqliteState(tmp_path)) as store:
+        syncs = Syncs(monkeypatch)
+        fill(store, 5)
+        store.checkpoint(False)
+        assert (stored_position(tmp_path / "kv.db"), syncs.names) == (5, ["kv.db-wal", "kv.db"])
+        fill(store, 5)
+        header = (tmp_path / "kv.db-wal").read_bytes()[:32]
+        store.checkpoint(True)
+        assert stored_position(tmp_path / "kv.db") == 10
+        restarted = (tmp_path / "kv.db-wal").read_bytes()[:32]
+        assert restarted != header, "otherwise the next commit would sync in the event loop"
+
+
+def test_closing_syncs_the_state_once_and_releases_its_files(tmp_path, monkeypatch):
+    store = SqliteState(tmp_path)
+    fill(store, 5)
+    assert len(items(store, Range(b""))) == 5
+    syncs = Syncs(monkeypatch)
+    store.close()
+    store.close()
+    assert (len(syncs.names), stored_position(tmp_path / "kv.db")) == (2, 5)
+    links = [link for link in Path("/proc/self/fd").iterdir() if link.is_symlink()]
+    assert not [link for link in links if link.readlink().is_relative_to(tmp_path)]
+
+
+@pytest.mark.parametrize("durable", [True, False])
+def test_only_a_durable_state_is_synced_and_never_by_an_automatic_checkpoint(tmp_path, durable):
+    for _ in ("created", "reopened"):
+        writer = database.open_writer(tmp_path / "kv.db", KeyValueTables(), durable=durable)
+        with closing(writer):
+            mode, synchronous, automatic = [
+                writer.execute(f"PRAGMA {name}").fetchone()[0]
+                for name in ("journal_mode", "synchronous", "wal_autocheckpoint")
+            ]
+        assert (mode, synchronous, automatic == 0) == ("wal", durable, durable)
+
+
+def test_a_snapshot_is_synced_as_it_grows_and_stops_after_a_failed_sync(tmp_path, monkeypatch):
+    monkeypatch.setattr(copies, "_SYNC_BYTES", 10)
+    path = tmp_path / "snapshot"
+    synced = []
+
+    def sync(handle):
+        synced.append(os.fstat(handle).st_size)
+        if len(synced) == 3:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    monkeypatch.setattr(os, "fdatasync", sync)
+    syncer = copies.SnapshotSyncer(path, lambda: False)
+    for size in (9, 10, 19, 20, 30):
+        path.write_bytes(bytes(size))
+        assert syncer() == (size == 30)
+    assert synced == [10, 20, 30]
+    assert copies.SnapshotSyncer(path, lambda: True)()
