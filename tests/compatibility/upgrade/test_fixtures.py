@@ -15,9 +15,10 @@ from raftd.daemon.formats import prepare
 from raftd.daemon.reserve import Reserve
 from raftd.errors import NoSuchState
 from raftd.node.applying import restoring
-from raftd.offline.migration import KEPT, KEYS
-from raftd.state_machine import features
+from raftd.offline.migration import KEPT, KEYS, migrate
+from raftd.state_machine import database, features, formats
 from raftd.state_machine.kv import commands, queries
+from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.state_machine.replay import replay
 from raftd.state_machine.sqlite import SqliteState
 from raftd.state_machine.state_hash import context_of
@@ -36,6 +37,7 @@ from tests.compatibility.upgrade.releases import (
 )
 from tests.compatibility.upgrade.scenarios import SCENARIOS
 from tests.compatibility.upgrade.stored import content, keys_in, unpack, upgraded
+from tests.support.syncs import Syncs
 
 NEEDS_TLS = {name for name in SCENARIOS if name.endswith("-joined")}
 """live/test_joined_fixtures.py runs these nodes."""
@@ -241,3 +243,48 @@ def test_a_migration_survives_a_full_disk_at_any_step(tmp_path, monkeypatch, nam
                 pass
         assert keys_after_start(directory) == expected["keys"], step
     assert step > 5
+
+
+def test_skipped_commands_are_archived_and_covered_before_the_migration_is_marked(
+    tmp_path, monkeypatch
+):
+    expected, directory = unpack(f"{V0_1_0B}-skipped", tmp_path), tmp_path / "node1"
+    syncs = Syncs(monkeypatch, directory)
+    renamed = []
+
+    def check(call, path):
+        if call != "rename":
+            return
+        renamed.append(path.name)
+        assert not {path, *path.rglob("*")} & syncs.unsynced()
+        if path.parent.name == "snapshots":
+            assert (directory / KEPT).exists()
+            assert syncs.is_synced(directory)
+        if path.name == "node-id.tmp":
+            assert list(directory.glob("snapshots/*.meta"))
+
+    syncs.before_change = check
+    migrate(directory)
+    assert renamed[-1] == "node-id.tmp"
+    assert keys_in(directory / KEPT / KEYS) == expected["skipped"]
+
+
+@pytest.mark.parametrize(
+    ("name", "state_format"),
+    [(f"{V0_1_0A}-young", formats.FIRST_RELEASE), (f"{V0_1_0B}-refused", None)],
+)
+def test_only_a_state_in_the_old_format_outlives_the_mark_of_a_migration(
+    tmp_path, monkeypatch, name, state_format
+):
+    """After the mark, a start would trust a state in the current format."""
+    expected, directory = unpack(name, tmp_path), tmp_path / "node1"
+    found = []
+
+    def check(call, path):
+        if (call, path.name) == ("rename", "node-id.tmp"):
+            found.append(database.format_of(directory / "state" / "kv.db", KeyValueTables()))
+
+    Syncs(monkeypatch, directory).before_change = check
+    migrate(directory)
+    assert found == [state_format]
+    assert keys_after_start(directory) == expected["keys"]

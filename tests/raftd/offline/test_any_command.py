@@ -6,11 +6,17 @@ import errno
 import os
 import random
 import shutil
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
-from tests.raftd.offline.node import raftd, reopen
+from raftd.raft.persistent import SnapshotMetadata
+from raftd.storage.directory import Directory
+from raftd.storage.files import REAL_FILES
+from tests.raftd.offline.node import LAST, raftd, reopen
 
 COMMANDS = ["inspect", "repair", "recover"]
 
@@ -101,3 +107,27 @@ def test_an_operating_system_error_gives_its_message_and_exit_status(
         status,
         f"error: {tmp_path}: {os.strerror(number)}\n",
     )
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+@pytest.mark.parametrize("newer", ["state", "snapshot"])
+def test_a_state_or_snapshot_of_a_later_release_is_refused(directory, command, newer):
+    with closing(reopen(directory)) as disk:
+        file = directory / "state" / "kv.db"
+        if newer == "snapshot":
+            file = shutil.copy(file, disk.snapshot_path())
+        with closing(sqlite3.connect(file)) as connection:
+            connection.execute("PRAGMA user_version = 77")
+        if newer == "snapshot":
+            disk.adopt_snapshot(file, SnapshotMetadata(LAST, 1, disk.initial))
+    result = raftd(command, directory)
+    assert (result.exit_code, "format 77" in result.output) == (65, True)
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_a_directory_whose_creation_was_interrupted_is_refused(directory, command):
+    with closing(Directory(REAL_FILES, directory)) as opened:
+        document = opened.load(None)
+        opened.store(replace(document, identity=replace(document.identity, incarnation=0)))
+    result = raftd(command, directory)
+    assert result.exit_code == 65

@@ -60,7 +60,6 @@ def test_leases_end_unless_they_are_kept(tmp_path):
     assert rows(tmp_path, "SELECT id FROM leases") == [(FOUNDING,)]
 
 
-@pytest.mark.long
 def test_hosts_make_one_cluster_only_if_they_agree_about_leases(tmp_path):
     options = next_command(restore(tmp_path, WHOLE, "--keep-leases"))[2:]
     restore(tmp_path, WHOLE, *options, name="n2")

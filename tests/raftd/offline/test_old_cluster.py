@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import json
+from types import SimpleNamespace
 
 import pytest
 
+from raftd.offline import old_cluster
+from raftd.wire import codec
 from raftd.workloads.keys import OLD_VOTERS
 from tests.raftd.offline.node import MEMBERS, cluster_id, configuration, plan_hash, raftd, value
 from tests.raftd.offline.restoring import next_command, recover, restore, save
@@ -78,3 +81,32 @@ def test_each_restored_host_records_the_old_voters(tmp_path, running_nodes, runn
     second = raftd(*next_command(first), "--force", "--config", configuration(tmp_path, "n1"))
     assert second.exit_code == 0
     assert recorded(tmp_path / "new/n1") == MEMBERS
+
+
+@pytest.mark.parametrize("responders", ["new", "old", "unknown"])
+def test_the_last_host_is_restored_if_the_responding_nodes_are_of_the_new_cluster(
+    tmp_path, monkeypatch, running_nodes, responders
+):
+    members = ",".join(f"{name}={url}" for name, url in MEMBERS.items())
+    first = restore(
+        save(tmp_path, MEMBERS), "--config", configuration(tmp_path, "n2"), "--members", members
+    )
+    new_id = bytes.fromhex(cluster_id(tmp_path / "new/n2"))
+
+    async def call_at(name, _url, data, _timeout_s):
+        request = codec.decode(data)
+        assert request.message.is_passed_on, "the request must have no effect"
+        if responders == "unknown":
+            return b"not a message"
+        sender_id = new_id if responders == "new" else bytes(16)
+        return codec.encode(codec.Envelope(sender_id, name, bytes(16), 0, "n1", request.message))
+
+    transport = SimpleNamespace(call_at=call_at)
+    monkeypatch.setattr(old_cluster, "Transport", lambda *_, **__: transport)
+    monkeypatch.setattr(old_cluster.credentials, "load", lambda *_: None)
+    running_nodes.update(("n2", "n3"))
+    config = configuration(tmp_path, "n1")
+    config.write_text(config.read_text().replace(MEMBERS["n3"], "tls+tcp://127.0.0.1:7999"))
+    last = raftd(*next_command(first), "--config", config)
+    assert last.exit_code == (0 if responders == "new" else 64), last.output
+    assert (REFUSAL in last.stderr) == (responders != "new")

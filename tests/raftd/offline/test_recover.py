@@ -30,6 +30,7 @@ from tests.raftd.offline.node import (
     value,
 )
 from tests.raftd.offline.restoring import recover
+from tests.support.syncs import Syncs
 
 
 def test_repair_asks_before_it_removes_entries(damaged: Path) -> None:
@@ -101,7 +102,6 @@ def test_no_lease_of_the_old_cluster_is_left(directory: Path, tmp_path: Path) ->
     disk.close()
 
 
-@pytest.mark.long
 def test_two_recoveries_in_one_second_keep_both_old_directories(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -158,7 +158,6 @@ def test_an_interrupted_recovery_is_finished(directory: Path, moved: str) -> Non
     )
 
 
-@pytest.mark.long
 def test_an_interrupted_recovery_begins_again_while_the_old_data_are_in_place(
     directory: Path,
 ) -> None:
@@ -200,3 +199,26 @@ def test_a_dash_is_not_taken_as_the_name_of_a_new_file(directory, tmp_path, monk
 def test_a_backup_that_fails_leaves_no_file(damaged: Path, tmp_path: Path) -> None:
     assert raftd("recover", damaged, "--to", tmp_path / "backup").exit_code == 65
     assert not (tmp_path / "backup").exists()
+
+
+def test_a_backup_is_durable_when_the_command_exits(directory, tmp_path, monkeypatch):
+    (tmp_path / "backups").mkdir()
+    syncs = Syncs(monkeypatch, tmp_path / "backups")
+    assert raftd("recover", directory, "--to", tmp_path / "backups" / "backup").exit_code == 0
+    assert syncs.unsynced() == set()
+
+
+def test_a_directory_with_an_empty_log_cannot_be_recovered(tmp_path):
+    reopen(tmp_path / "n1").close()
+    refused = raftd("recover", tmp_path / "n1")
+    assert (refused.exit_code, "nothing to recover" in refused.stderr) == (65, True)
+
+
+def test_a_recovery_starts_from_the_snapshot_if_the_log_was_compacted(directory):
+    disk = reopen(directory)
+    disk.compact(20)
+    assert disk.first_index > 1
+    disk.close()
+    shutil.rmtree(directory / "state")
+    recover(directory)
+    assert value(directory, b"key9") == b"59".ljust(60)

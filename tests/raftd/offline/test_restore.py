@@ -51,7 +51,6 @@ def file(directory: Path, tmp_path: Path) -> Path:
     return tmp_path / "backup"
 
 
-@pytest.mark.long
 def test_all_hosts_make_the_same_cluster(file: Path, tmp_path: Path) -> None:
     before = time.time_ns() // 100_000
     command = next_command(restore(file, "--config", configuration(tmp_path, "n1")))
@@ -124,7 +123,6 @@ def test_hosts_that_both_choose_an_index_make_different_clusters(
     assert str(cluster_id.first_index(ids[1])) in difference
 
 
-@pytest.mark.long
 def test_another_backup_or_label_makes_another_cluster(
     file: Path, directory: Path, tmp_path: Path
 ) -> None:
@@ -217,7 +215,6 @@ def test_after_a_damaged_backup_another_can_be_restored(file: Path, tmp_path: Pa
     node.cluster_id(tmp_path / "new" / "n1")
 
 
-@pytest.mark.long
 def test_hosts_with_different_configurations_need_the_members_option(
     etc: Path, tmp_path: Path
 ) -> None:

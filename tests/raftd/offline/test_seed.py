@@ -11,8 +11,8 @@ from raftd.offline import stopped
 from raftd.offline.stopped import new_identity, seed
 from raftd.raft.persistent import HardState
 from raftd.storage.directory import node_in
-from raftd.storage.disk import DirectoryMismatch
-from tests.raftd.storage.node import CLUSTER, View, metadata, open_disk, view
+from raftd.storage.disk import DirectoryMismatch, Standing
+from tests.raftd.storage.node import CLUSTER, View, entries, metadata, open_disk, view
 from tests.raftd.storage.simulation import DATA, SimulatedFiles
 
 FIRST = 17_975_090_719_261
@@ -78,3 +78,33 @@ def test_data_are_not_replaced_by_mistake() -> None:
     with pytest.raises(DirectoryMismatch, match="already contains a node's data"):
         make(files, b"another state")
     assert view(open_disk(files)) == WHOLE
+
+
+def test_all_other_files_are_durable_before_the_directory_counts_as_complete() -> None:
+    files = SimulatedFiles()
+    complete = []
+
+    def check(files: SimulatedFiles) -> None:
+        if complete or node_in(files, DATA) is None:
+            return
+        durable = next(files.power_cuts(files.dice))
+        durable[DATA / "node-id"] = files.image()[DATA / "node-id"]
+        complete.append(view(open_disk(SimulatedFiles(durable))))
+
+    files.before_change = check
+    make(files)
+    assert complete == [WHOLE]
+    assert files.handles == {}
+
+
+def test_nothing_of_a_replaced_directory_is_left() -> None:
+    files = SimulatedFiles()
+    make(files, b"an older state")
+    disk = open_disk(files)
+    disk.save(HardState(9, "b"), entries(FIRST, FIRST + 50, 9))
+    disk.remember_peer("b", bytes(16), 1)
+    disk.note_standing(Standing(removed_at=FIRST))
+    disk.close()
+    make(files, replace=True)
+    disk = open_disk(SimulatedFiles(next(files.power_cuts(files.dice))))
+    assert (view(disk), disk.standing) == (WHOLE, Standing())

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import hashlib
+import itertools
 import json
+import os
 import sqlite3
 from pathlib import Path
 from typing import Any
@@ -15,6 +17,7 @@ from hypothesis import strategies as st
 
 from raftd.storage import backup
 from raftd.storage.backup import Backup, InvalidBackup
+from tests.support.syncs import Syncs
 
 
 def database(path: Path, rows: int = 50) -> bytes:
@@ -175,3 +178,50 @@ def test_a_stream_of_the_wrong_bytes_gets_no_trailer(tmp_path: Path, received: b
     with (tmp_path / "backup").open("wb") as file, pytest.raises(InvalidBackup, match="received"):
         backup.stream(file, about(b"data"), [received])
     assert (tmp_path / "backup").read_bytes() == received
+
+
+def test_a_backup_is_durable_before_it_gets_its_name(tmp_path, monkeypatch) -> None:
+    syncs = Syncs(monkeypatch, tmp_path)
+    linked = []
+
+    def check(_call, path):
+        assert syncs.is_synced(path)
+        linked.append(backup.verify(path))
+
+    syncs.before_change = check
+    expected = written(tmp_path / "backup", b"state")
+    assert linked == [expected]
+    assert syncs.unsynced() == set()
+    assert list(tmp_path.iterdir()) == [tmp_path / "backup"]
+
+
+def test_the_part_that_a_killed_writer_has_left_is_replaced(tmp_path) -> None:
+    (tmp_path / ".backup.part").write_bytes(b"half of")
+    assert written(tmp_path / "backup", b"state") == backup.verify(tmp_path / "backup")
+
+
+def test_a_streamed_backup_is_durable(tmp_path, monkeypatch) -> None:
+    syncs = Syncs(monkeypatch, tmp_path)
+    with backup.create(tmp_path / "backup") as file:
+        backup.stream(file, about(b"state"), [b"sta", b"te"])
+    assert syncs.unsynced() == set()
+    assert backup.verify(tmp_path / "backup") == about(b"state")
+
+
+def test_a_backup_can_be_streamed_into_a_pipe_but_not_read_from_one() -> None:
+    reading, writing = os.pipe()
+    with os.fdopen(writing, "wb") as pipe:
+        backup.stream(pipe, about(b"state"), [b"state"])
+    with Path(f"/proc/self/fd/{reading}").open("rb", buffering=0) as pipe:
+        assert pipe.read() == b"state" + backup.trailer(about(b"state"))
+        with pytest.raises(InvalidBackup, match="from a pipe"):
+            backup.read(pipe)
+    os.close(reading)
+
+
+def test_a_backup_that_is_truncated_during_the_read_is_refused(file) -> None:
+    with file.open("rb", buffering=0) as opened:
+        info = backup.read(opened)
+        os.truncate(file, 100)
+        with pytest.raises(InvalidBackup, match="truncated"):
+            list(itertools.islice(backup.pieces(opened, info), 3))

@@ -335,3 +335,16 @@ def test_calls_wait_while_too_many_files_are_open(tmp_path: Path) -> None:
     disk = open_disk(path=tmp_path)
     assert (disk.was_clean, disk.last_index) == (True, 200)
     disk.close()
+
+
+def test_an_incomplete_frame_is_durably_erased_before_its_segment_is_retired() -> None:
+    files, disk = node()
+    files.room = 600
+    with pytest.raises(DiskFull):
+        disk.save(None, entries(4, 8, 1, 190))
+    files.room = None
+    files.calls.clear()
+    name = disk.segments()[0].file
+    assert disk.retire_segments({disk.path / "wal" / name}) == 3
+    assert files.calls.index(f"sync {name}") < files.calls.index("create new.tmp")
+    assert open_disk(files.killed()).last_index == 3

@@ -139,3 +139,48 @@ def test_a_newer_version_is_not_reported_as_corruption() -> None:
     files.seen[PATH].content[: len(slot)] = slot
     with pytest.raises(DirectoryMismatch, match="newer"):
         HardStateFile(files, PATH)
+
+
+def check_torn_sectors(files: SimulatedFiles, acknowledged: HardState) -> None:
+    """From now on, check that a power cut that destroys each unsynced slot keeps that state."""
+
+    def check(_: SimulatedFiles) -> None:
+        inode = files.seen[PATH]
+        content = bytearray(inode.durable)
+        for offset, _ in inode.pending:
+            content[offset : offset + SECTOR] = bytes(SECTOR)
+        left = HardStateFile(SimulatedFiles({PATH: bytes(content)}), PATH)
+        assert left.value.current_term >= acknowledged.current_term
+
+    files.before_change = check
+
+
+@pytest.mark.parametrize("term", [1, 2])
+def test_a_start_first_syncs_the_slot_that_a_killed_save_has_written(term: int) -> None:
+    files, file = created()
+    for earlier in range(1, term + 1):
+        file.save(HardState(earlier))
+    killed = []
+    files.before_change = lambda _: killed.append(files.killed())
+    file.save(HardState(term + 1))
+    before_the_first_sync = killed[1]
+    check_torn_sectors(before_the_first_sync, HardState(term))
+    restarted = HardStateFile(before_the_first_sync, PATH)
+    restarted.settle()
+    assert restarted.value == HardState(term + 1)
+
+
+def test_a_save_first_writes_the_slot_that_a_full_disk_has_left_outdated() -> None:
+    files, file = created()
+    for term in (1, 2, 3):
+        files.room = SECTOR
+        check_torn_sectors(files, file.value)
+        file.save(HardState(term))
+        assert HardStateFile(files, PATH).value == HardState(term)
+
+
+def test_a_corrupt_file_is_closed() -> None:
+    files = SimulatedFiles({PATH: bytes(FILE_SIZE)})
+    with pytest.raises(DirectoryDamaged):
+        HardStateFile(files, PATH)
+    assert files.handles == {}

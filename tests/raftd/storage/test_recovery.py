@@ -331,3 +331,20 @@ def test_a_lower_term_after_the_snapshot_is_corruption() -> None:
     header = form.decode_header(bytes(files.seen[segment].content[:SECTOR]))
     files.seen[segment].content[:] = raw_segment(header, entries(11, 12, 4))
     refused(files, "term 4 follows the snapshot's term 5")
+
+
+def test_a_restarted_log_forgets_the_configurations_of_its_discarded_entries() -> None:
+    files = node_with([*entries(1, 5), configuration_entry(6, 1, Configuration(("x",)))])
+    disk_with_snapshot(files, 3, 2)
+    assert open_disk(files.killed()).recovered.configurations == ()
+
+
+@pytest.mark.parametrize(("snapshot_index", "last_index"), [(3, 6), (50, 50)])
+def test_a_start_is_refused_if_the_state_has_applied_more_entries_than_were_saved(
+    snapshot_index: int, last_index: int
+) -> None:
+    files = node_with(entries(1, 6))
+    disk_with_snapshot(files, snapshot_index, 1)
+    with pytest.raises(DirectoryDamaged, match=f"up to {last_index + 1} were applied"):
+        open_disk(files.killed(), last_applied=lambda: last_index + 1)
+    assert open_disk(files.killed(), last_applied=lambda: last_index).last_index == last_index

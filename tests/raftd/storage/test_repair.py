@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from zlib import crc32
 
@@ -12,11 +13,13 @@ import pytest
 from raftd.offline.repair import Cut, Irreparable, Plan, SetAside, apply_plan, make_plan
 from raftd.offline.stopped import Stopped
 from raftd.raft.persistent import HardState
+from raftd.storage.directory import node_in
 from raftd.storage.disk import DirectoryDamaged, DirectoryMismatch, RealFiles, StorageError
 from raftd.storage.files import PRIVATE
 from raftd.storage.hard_state import SLOT_OFFSETS
 from raftd.storage.opening import DirectoryContents
 from tests.raftd.storage.node import entries, metadata, open_disk, view
+from tests.support.syncs import Syncs
 
 LAST = 90
 
@@ -358,3 +361,64 @@ def test_planning_a_repair_changes_nothing(tmp_path: Path) -> None:
     assert after == before
     with pytest.raises(DirectoryDamaged):
         open_disk(WithoutSync(), tmp_path)
+
+
+@pytest.mark.parametrize("snapshot", [15, 75])
+def test_a_repair_saves_the_removed_data_and_marks_the_loss_before_it_changes_the_log(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, snapshot: int
+) -> None:
+    make(tmp_path, snapshot=snapshot)
+    flip(segment(tmp_path, 1), 2500)
+    before = {path: path.read_bytes() for path in (tmp_path / "wal").iterdir()}
+    plan = plan_of(tmp_path)
+    assert (plan.lost is None) == (snapshot == 75)
+    aside = tmp_path / "aside"
+    syncs = Syncs(monkeypatch, tmp_path)
+    changed = set()
+
+    def check(call: str, path: Path) -> None:
+        if path not in before:
+            return
+        changed.add(path)
+        assert node_in(RealFiles(), tmp_path).lost == plan.lost
+        assert syncs.unsynced() <= ({aside} if call == "rename" else {path})
+        for cut in plan.steps:
+            if isinstance(cut, Cut):
+                copy = aside / f"{cut.path.name}.from-byte-{cut.offset}"
+                assert copy.read_bytes() == before[cut.path][cut.offset :]
+        if len(changed) == 1:
+            assert syncs.is_synced(aside)
+
+    syncs.before_change = check
+    with Stopped(RealFiles(), tmp_path) as stopped:
+        apply_plan(stopped, plan, aside)
+    assert changed == {step.path for step in plan.steps} - {tmp_path / "state"}
+    assert syncs.unsynced() == set()
+    document = node_in(RealFiles(), tmp_path)
+    assert document.format == (1 if plan.lost is None else 2), "0.1.0 would ignore the mark"
+
+
+def test_a_log_that_was_shortened_after_a_clean_shutdown_is_a_loss(tmp_path: Path) -> None:
+    make(tmp_path)
+    last = segment(tmp_path, -1)
+    older = last.read_bytes()
+    disk = open_disk(WithoutSync(), tmp_path)
+    disk.save(None, entries(LAST + 1, LAST + 1, 3, 1))
+    disk.close()
+    assert segment(tmp_path, -1) == last
+    last.write_bytes(older)
+    assert repair(tmp_path).lost == (LAST + 1, LAST + 1)
+
+
+def test_a_log_that_lacks_applied_entries_is_a_loss(tmp_path: Path) -> None:
+    make(tmp_path, clean=False)
+    with Stopped(RealFiles(), tmp_path, lambda _: LAST + 3) as stopped:
+        assert make_plan(stopped).lost == (LAST + 1, LAST + 3)
+
+
+def test_a_repair_keeps_the_entries_before_the_corrupt_frame(tmp_path: Path) -> None:
+    make(tmp_path)
+    with closing(open_disk(WithoutSync(), tmp_path)) as disk:
+        info = disk.segments()[1]
+    flip(segment(tmp_path, 1), info.used_bytes - 100)
+    assert repair(tmp_path).lost == (info.last_index - 9, LAST)

@@ -196,3 +196,51 @@ def test_a_full_disk_keeps_the_old_snapshot() -> None:
 def test_each_new_path_is_unused() -> None:
     _, disk = node()
     assert len({disk.snapshot_path() for _ in range(10)}) == 10
+
+
+def test_an_adoption_keeps_the_files_of_snapshots_that_are_still_being_written() -> None:
+    files, disk = node()
+    incoming = put(files, disk, b"half of")
+    disk.adopt_snapshot(put(files, disk, b"state"), metadata(3))
+    assert files.size(incoming) is not None
+
+
+def test_the_log_stays_if_a_newer_snapshot_is_adopted_during_an_installation() -> None:
+    files, disk = node()
+    received, own = put(files, disk, b"received"), put(files, disk, b"own")
+
+    def adopt_meanwhile(_: SimulatedFiles) -> None:
+        if files.calls[-1] == "create new.tmp":
+            files.before_change = None
+            disk.adopt_snapshot(own, metadata(15))
+
+    files.before_change = adopt_meanwhile
+    disk.install_snapshot(received, metadata(12, 2))
+    assert (disk.snapshot.last_included_index, disk.last_index) == (15, 20)
+    assert files.size(DATA / "wal" / "new.tmp") is None
+
+
+def test_an_old_snapshot_of_entries_that_the_log_lacks_is_removed_even_if_the_disk_is_full():
+    files, disk = node()
+    disk.install_snapshot(put(files, disk, b"first"), metadata(30))
+    path = put(files, disk, b"again")
+    files.capacity = files.used()
+    disk.install_snapshot(path, metadata(30))
+    assert files.size(path) is None
+
+
+def test_an_open_snapshot_reports_that_its_file_was_truncated() -> None:
+    files, disk = node()
+    assert disk.open_snapshot() is None
+    disk.adopt_snapshot(put(files, disk, b"0123456789"), metadata(3))
+    noted = []
+    disk.on_damage = noted.append
+    reader = disk.open_snapshot()
+    reader.verify()
+    del files.seen[disk.snapshot_file].content[-1]
+    with pytest.raises(DirectoryDamaged, match="fewer than 10 bytes"):
+        reader.verify()
+    assert [damage.file for damage in noted] == [disk.snapshot_file]
+    reader.close()
+    disk.close()
+    assert files.handles == {}

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from raftd.raft.log import Entry
 from raftd.raft.persistent import HardState
-from raftd.storage.disk import DirectoryDamaged, Disk, DiskFull, NotInLog
+from raftd.storage.disk import DirectoryDamaged, Disk, DiskFull, NotInLog, StorageFailed
 from tests.raftd.storage.node import SEGMENT, entries, entry, metadata, open_disk
 from tests.raftd.storage.simulation import DATA, SimulatedFiles
 
@@ -316,3 +316,80 @@ def test_without_space_for_a_whole_segment_the_log_goes_on_in_a_small_one(ahead:
     assert disk.segments()[-1].size_bytes == 64 << 10
     assert not short(disk)
     assert indexes(list(open_disk(files.killed()).recovered.tail)) == [1, 2, 3]
+
+
+def three_segments() -> tuple[SimulatedFiles, Disk]:
+    """Return a log with one entry in each segment, and a snapshot of the first two."""
+    files, disk = disk_with(*(entries(index, index, 1, 3000) for index in (1, 2, 3)))
+    files.put(path := disk.snapshot_path(), b"state")
+    disk.adopt_snapshot(path, metadata(2))
+    return files, disk
+
+
+@pytest.mark.parametrize("name", ["open", "pread"])
+def test_entries_that_are_compacted_during_a_read_are_not_in_the_log(monkeypatch, name) -> None:
+    files, disk = three_segments()
+    oldest = disk.replaceable_files()[0]
+    call = getattr(files, name)
+
+    def compact_first(*arguments):
+        disk.compact(2)
+        return call(*arguments)
+
+    monkeypatch.setattr(files, name, compact_first)
+    with pytest.raises(NotInLog):
+        disk.read(1, 3, 1 << 20)
+    assert oldest not in files.seen
+    assert indexes(disk.read(3, 3, 1 << 20)) == [3]
+
+
+def test_a_segment_that_somebody_has_deleted_cannot_be_read_but_can_be_compacted() -> None:
+    files, disk = three_segments()
+    files.unlink(disk.replaceable_files()[0])
+    with pytest.raises(StorageFailed, match="No such file"):
+        disk.read(1, 1, 100)
+    disk.compact(2)
+    assert disk.first_index == 3
+
+
+def test_the_tail_begins_in_the_oldest_segment_that_its_size_needs() -> None:
+    _, disk = three_segments()
+    used = disk.segments()[-1].used_bytes
+    sizes = (0, 1, used, used + 1, 1 << 20)
+    assert [disk.tail_start(size) for size in sizes] == [4, 3, 3, 2, 1]
+    disk.retire_segments({DATA / "wal" / disk.segments()[-1].file})
+    assert [disk.tail_start(size) for size in (1, used)] == [4, 3]
+
+
+def test_a_log_that_conserves_space_is_short_until_it_has_one_segment() -> None:
+    _, disk = three_segments()
+    assert not short(disk)
+    disk.supply.conserves = True
+    assert short(disk)
+    disk.compact(2)
+    assert not short(disk)
+
+
+@pytest.mark.parametrize("left", [None, b"truncated"])
+def test_a_spare_that_somebody_has_deleted_or_truncated_is_not_used(left) -> None:
+    files, disk = disk_with(entries(1, 1, 1, 3000))
+    disk.prepare_spare()
+    files.unlink(DATA / "wal" / "spare.tmp")
+    if left is not None:
+        files.put(DATA / "wal" / "spare.tmp", left)
+    disk.save(None, entries(2, 2, 1, 3000))
+    assert files.size(DATA / "wal" / disk.segments()[-1].file) == SEGMENT
+    assert wanted(disk)
+    disk.prepare_spare()
+    assert files.size(DATA / "wal" / "spare.tmp") == SEGMENT
+
+
+def test_a_small_spare_is_not_used_for_a_batch_that_does_not_fit() -> None:
+    files = SimulatedFiles()
+    disk = open_disk(files, segment_bytes=8 * SEGMENT)
+    disk.save(HardState(1), entries(1, 1, 1, 7 * SEGMENT))
+    files.capacity = files.used() + SEGMENT
+    disk.prepare_spare()
+    files.capacity = None
+    disk.save(None, entries(2, 2, 1, 2 * SEGMENT))
+    assert open_disk(files.killed()).last_index == 2
