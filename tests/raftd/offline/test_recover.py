@@ -5,23 +5,28 @@ from __future__ import annotations
 import re
 import shutil
 import time
+from contextlib import closing
 from pathlib import Path
 
 import msgspec
 import pytest
 
+from raftd.http import own_certificate
 from raftd.raft.configuration import encode
 from raftd.raft.log import EntryType
+from raftd.state_machine.kv.commands import LeaseGrant, Put
 from raftd.state_machine.kv.leases import FOUNDING
 from raftd.state_machine.sqlite import SqliteState
-from raftd.storage import backup
+from raftd.storage import backup, document
 from raftd.storage.disk import DirectoryMismatch
+from raftd.storage.files import REAL_FILES
 from raftd.wire import record
 from tests.raftd.offline.node import (
     INITIAL,
     LAST,
     MEMBERS,
     add_lease,
+    entry,
     leases,
     plan_hash,
     put,
@@ -115,9 +120,9 @@ def test_two_recoveries_in_one_second_keep_both_old_directories(
 
 def test_the_list_of_revoked_certificates_stays(directory: Path) -> None:
     members = msgspec.structs.replace(INITIAL, revoked="a list")
-    entry = record.encode(LAST + 1, 1, EntryType.CONFIGURATION, encode(members), 0)
+    encoded = record.encode(LAST + 1, 1, EntryType.CONFIGURATION, encode(members), 0)
     disk = reopen(directory)
-    disk.save(None, [record.decode(entry)])
+    disk.save(None, [record.decode(encoded)])
     disk.close()
     recover(directory)
     disk = reopen(directory)
@@ -222,3 +227,23 @@ def test_a_recovery_starts_from_the_snapshot_if_the_log_was_compacted(directory)
     shutil.rmtree(directory / "state")
     recover(directory)
     assert value(directory, b"key9") == b"59".ljust(60)
+
+
+def test_the_ca_of_the_etcd_port_stays(directory):
+    authority = own_certificate._Authority(7, "certificate", "key")
+    file = directory / own_certificate.FILE
+    document.write(REAL_FILES, file, file.name, authority)
+    recover(directory)
+    assert document.read(REAL_FILES, file, file.name, dict)["key"] == "key"
+
+
+def test_the_dropped_keys_are_counted_and_the_first_twenty_are_listed(directory):
+    keys = [b"lock%02d" % number for number in range(22)] + [b"raftd/a", b"raftd/b"]
+    lease = LAST + 1
+    commands = [LeaseGrant(15_000), *(Put(key, b"", lease) for key in keys)]
+    with closing(reopen(directory)) as disk:
+        disk.save(None, [entry(index, command) for index, command in enumerate(commands, lease)])
+    printed = recover(directory)
+    assert "Dropping 22 keys of locks" in printed
+    assert "  lock19\n  and 2 more\nDropping 2 keys under raftd/" in printed
+    assert "Keeping" not in printed

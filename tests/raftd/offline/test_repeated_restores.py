@@ -90,3 +90,12 @@ def test_the_previous_release_gets_another_id_because_it_records_no_old_voters(t
     )
     assert new_cluster_id(config, info, OldVoters({}), index, has_lasting_leases=False) == previous
     assert new_cluster_id(config, info, OldVoters({}), index, has_lasting_leases=True) != previous
+
+
+def test_earlier_releases_get_another_id_because_they_store_another_date(tmp_path):
+    info = Backup("", NOW_MS * 10, 1, node.MEMBERS, "n1", "", NOW_MS)
+    index = first_index(info.last_included_index, at(1) * 1_000_000, info.time_ms)
+    members = [f"{name}={url}" for name, url in node.MEMBERS.items()]
+    earlier = cluster_id.restored(("", info.sha256, *members), index)
+    config = load(configuration(tmp_path, "n1"))
+    assert new_cluster_id(config, info, OldVoters({}), index, has_lasting_leases=False) != earlier

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import hashlib
 import itertools
 import json
@@ -225,3 +226,9 @@ def test_a_backup_that_is_truncated_during_the_read_is_refused(file) -> None:
         os.truncate(file, 100)
         with pytest.raises(InvalidBackup, match="truncated"):
             list(itertools.islice(backup.pieces(opened, info), 3))
+
+
+def test_a_compressed_backup_is_refused_with_the_command_that_decompresses_it(file) -> None:
+    file.write_bytes(gzip.compress(file.read_bytes()))
+    with pytest.raises(InvalidBackup, match="`gzip -d`"):
+        backup.verify(file)

@@ -11,7 +11,7 @@ from random import Random
 import pytest
 
 from raftd.raft.persistent import HardState
-from raftd.storage.disk import Disk, DiskFull, StorageFailed
+from raftd.storage.disk import Disk, DiskFull, Standing, StorageFailed
 from raftd.storage.errors import storage_errors
 from tests.raftd.storage.node import entries, entry, metadata, open_disk, view
 from tests.raftd.storage.simulation import SimulatedFiles
@@ -38,6 +38,12 @@ def everything(files: SimulatedFiles, disk: Disk) -> list[Callable[[], object]]:
         lambda: disk.read_snapshot(0, 1),
         lambda: disk.compact(1),
         lambda: disk.remember_peer("b", b"b" * 16, 1),
+        lambda: disk.note_standing(Standing(drained=True)),
+        lambda: disk.write_snapshot(path, 0, b"state"),
+        lambda: disk.sync_snapshot(path, metadata(1)),
+        lambda: disk.open_file(path, metadata(1)),
+        disk.open_snapshot,
+        disk.raise_format,
     ]
 
 

@@ -141,3 +141,14 @@ def test_nothing_is_listed_if_the_node_changes_its_files_during_the_check(
         if calls_left > 0:
             break
     assert position > 10
+
+
+def test_a_segment_is_not_listed_because_the_next_one_has_just_been_opened(disk, monkeypatch):
+    def compare_with_the_next_segment(_files, _handle, path):
+        monkeypatch.setattr(RealFiles, "is_at", is_at)
+        append(disk)
+        return is_at(disk._files, disk._wal._handle, path)
+
+    is_at = RealFiles.is_at
+    monkeypatch.setattr(RealFiles, "is_at", compare_with_the_next_segment)
+    assert list(disk.losses()) == []

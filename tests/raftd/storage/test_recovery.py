@@ -348,3 +348,24 @@ def test_a_start_is_refused_if_the_state_has_applied_more_entries_than_were_save
     with pytest.raises(DirectoryDamaged, match=f"up to {last_index + 1} were applied"):
         open_disk(files.killed(), last_applied=lambda: last_index + 1)
     assert open_disk(files.killed(), last_applied=lambda: last_index).last_index == last_index
+
+
+def test_a_start_makes_a_restart_segment_durable_before_it_deletes_the_old_log() -> None:
+    files = node_with(entries(1, 6))
+    disk = open_disk(files)
+    files.put(path := disk.snapshot_path(), b"state")
+    kills = []
+
+    def kill_after_the_rename(_: SimulatedFiles) -> None:
+        if files.calls[-1].startswith("rename new.tmp"):
+            kills.append(files.killed())
+
+    def cut_the_power(killed: SimulatedFiles) -> None:
+        for image in killed.power_cuts(killed.dice, torn=0):
+            assert open_disk(SimulatedFiles(image)).last_index == 50
+
+    files.before_change = kill_after_the_rename
+    disk.install_snapshot(path, metadata(50))
+    (killed,) = kills
+    killed.before_change = cut_the_power
+    assert open_disk(killed).first_index == 51

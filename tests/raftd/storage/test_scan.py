@@ -216,3 +216,12 @@ def test_random_bytes_are_corruption_or_a_torn_write_and_raise_no_other_error() 
         except DirectoryDamaged:
             continue
         assert len(content.found) in {0, 1}
+
+
+def test_a_file_that_is_truncated_during_the_scan_is_an_error_and_not_a_torn_write(monkeypatch):
+    monkeypatch.setattr(scanning, "PIECE", 1024)
+    content = Content().frame(2000)
+    files = SimulatedFiles({PATH: bytes(content.data[:1500])})
+    scan = Scan(files, files.open(PATH), PATH, HEADER, SIZE)
+    with pytest.raises(OSError, match="truncated while it was being read"):
+        list(scan.frames())
