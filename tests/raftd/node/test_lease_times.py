@@ -126,3 +126,26 @@ def test_one_short_lease_does_not_cause_frequent_reads_of_thousands_of_leases() 
     times = counting(BRIEF, *(msgspec.structs.replace(SHORT, id=id_) for id_ in range(10, 3000)))
     assert not times.may_learn(100.9)
     assert times.may_learn(101.0)
+
+
+def test_a_pause_under_two_seconds_is_discounted_only_where_it_spans_two_ticks() -> None:
+    times = counting(BRIEF, LONG)
+    times.renew([BRIEF.id], 101.4)
+    assert not times.overdue(101.5)
+    assert times.age_ms(BRIEF.id, BRIEF.granted, 102.0) == 500, "no renewal lies in the future"
+    assert times.age_ms(LONG.id, LONG.granted, 102.0) == LONG.age_ms + 2000
+
+
+def test_a_new_short_lease_expires_before_the_leases_that_were_known() -> None:
+    times = counting(LONG)
+    assert not times.overdue(101.0)
+    times.learn(found(SHORT, LONG), 101.0)
+    assert first_overdue(times, 102.0) == (113.0, [SHORT])
+
+
+def test_only_a_short_lease_with_an_assigned_id_is_alive_without_a_lookup() -> None:
+    chosen = msgspec.structs.replace(SHORT, id=7)
+    direct = msgspec.structs.replace(SHORT, id=8, granted=8, direct=True)
+    times = counting(SHORT, LONG, chosen, direct)
+    assert [id_ for id_ in range(10) if times.is_alive(id_)] == [SHORT.id]
+    assert first_overdue(times, 101.0) == (112.0, [SHORT, chosen])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import os
 import random
 from unittest.mock import Mock
 
@@ -87,6 +88,21 @@ def test_an_unreadable_lease_does_not_suspend_the_deadline(files, tmp_path, monk
         patch.setattr("os.open", Mock(side_effect=PermissionError))
         with pytest.raises(PermissionError):
             deadline_in(tmp_path)
+
+
+def test_a_read_during_a_write_is_repeated_and_the_file_is_closed(files, tmp_path, monkeypatch):
+    reads = [b"7 199999 2400 0\n", b"7 109999 2400 0\n", *[b"7 100080 2400 0\n"] * 2]
+    monkeypatch.setattr(deadline, "os", recording := Mock(wraps=os, O_RDONLY=os.O_RDONLY))
+    recording.pread.side_effect = reads
+    assert deadline_in(tmp_path) == 100
+    recording.close.assert_called_once()
+
+
+@pytest.mark.parametrize("line", ["", "7 100 2400\n", "7 - 2400 0\n", "7 100 - 0\n", "7 1 2400 0"])
+def test_an_incomplete_line_has_no_deadline(files, tmp_path, line):
+    (path,) = tmp_path.glob("run/*/*.deadline")
+    path.write_text(line)
+    assert deadline_in(tmp_path) == math.inf
 
 
 def test_only_the_set_that_has_an_address_gives_it_a_deadline(files, tmp_path):

@@ -4,18 +4,31 @@ from __future__ import annotations
 
 import math
 import random
+from unittest.mock import Mock
 
 import pytest
 
 from raftd.ha.address.errors import AddressError
+from raftd.ha.address.interface import Place
 from raftd.ha.address.kernel import LIFETIME_S, Link
 from raftd.ha.address.maintainer import (
     GAPS_S,
     LINK_TIMEOUT_S,
     MAX_REMOVALS,
     POLL_S,
+    SEARCH_S,
+    AddressMaintainer,
 )
-from tests.raftd.ha.address.address_host import DOWN, FLOATING, OTHER, OWN, PERMANENT, UP, Host
+from tests.raftd.ha.address.address_host import (
+    DOWN,
+    FLOATING,
+    OTHER,
+    OWN,
+    PERMANENT,
+    PLACE,
+    UP,
+    Host,
+)
 
 
 @pytest.fixture
@@ -101,6 +114,34 @@ def test_the_link_timeout_applies_again_after_a_suspension(host):
         host.run(LINK_TIMEOUT_S + 1)
 
 
+def test_a_replaced_interface_gets_the_address_with_the_same_prefix_length():
+    links = {PLACE.interface: UP}
+    kernel = Mock(link=links.get, addresses=lambda _: [])
+    neighbours = Mock(owners=set)
+    choose = Mock(return_value=PLACE)
+    maintainer = AddressMaintainer(choose, kernel, neighbours, Mock(), lambda: 100)
+    for now in (1000, 1001):
+        maintainer.turn(now)
+    assert [call[0] for call in neighbours.mock_calls] == ["attach", "announce", "announce"]
+
+    links.clear()
+    choose.side_effect = AddressError("no such interface")
+    assert maintainer.turn(1002) == 1002 + SEARCH_S
+    links[7] = UP._replace(name="eth1")
+    choose.side_effect = [Place(PLACE.ip, 7, 24)]
+    neighbours.reset_mock()
+    maintainer.turn(1002 + SEARCH_S, has_events=False)
+    assert kernel.add.call_args.args == (*PLACE._replace(interface=7), LIFETIME_S)
+    assert neighbours.mock_calls == [("attach", (links[7],), {}), ("announce", (links[7],), {})]
+
+
+def test_a_failed_announcement_is_logged_and_keeps_its_schedule(host: Host) -> None:
+    host.announce = Mock(side_effect=OSError(105, "No buffer space available"))
+    host.run(2)
+    assert host.has_address
+    assert host.warnings == ["cannot announce 192.0.2.10 on eth0: No buffer space available"] * 3
+
+
 def test_an_interface_that_is_down_at_the_start_is_an_immediate_error() -> None:
     host = Host()
     host.state = DOWN
@@ -171,6 +212,18 @@ def test_the_address_moves_once_when_the_permanent_address_returns(host: Host, d
     assert host.moves == 1
 
 
+def test_the_order_is_checked_rarely_and_a_move_renews_the_lifetime(host: Host) -> None:
+    host.run(100)
+    host.addresses = Mock(wraps=host.addresses)
+    host.run(41)
+    assert host.addresses.call_count == 2
+    host.order = [FLOATING, PERMANENT]
+    renewals = host.renewals
+    host.turn()
+    host.run(POLL_S)
+    assert (host.moves, host.renewals) == (1, renewals + 1)
+
+
 # ---- the lease's deadline
 
 
@@ -214,6 +267,16 @@ def test_nothing_is_added_or_announced_after_a_stall_beyond_the_deadline(call: s
     host.turn()
     assert not host.has_address
     assert host.announced == ([0] if call == "renew" else [])
+
+
+def test_a_failed_removal_is_repeated_and_ends_the_lifetime(host: Host) -> None:
+    host.deadline = host.now
+    host.remove = Mock(side_effect=[OSError("no memory"), None])
+    with pytest.raises(OSError, match="no memory"):
+        host.turn()
+    host.turn()
+    assert host.remove.call_count == 2
+    assert (host.maintainer.is_added, host.maintainer.expires) == (False, math.inf)
 
 
 def test_an_idle_maintainer_only_reads_the_deadline(host: Host) -> None:
