@@ -145,6 +145,19 @@ async def test_a_new_leader_gives_the_holder_a_head_start(members):
     assert times(members, LeaseExpire) == soon_after(elected + 3 * TICK, TICK)
 
 
+async def test_only_a_question_that_begins_after_the_head_start_can_close_a_lease(members):
+    leader, *followers = members
+    lease = await members.grant()
+    for follower in followers:
+        follower.response_s = 2 * TICK
+    await trio.sleep(10)
+    await leader.become(Role.LEADER)
+    await trio.sleep(4.5 * TICK)  # the third question is under way, and outlasts the head start
+    renew_at(members, lease)
+    await trio.sleep(5 * TICK)
+    assert not members.appended
+
+
 async def test_a_silence_that_the_voters_remember_needs_no_second_head_start(members, leader):
     _, successor, _ = members
     await members.grant()
