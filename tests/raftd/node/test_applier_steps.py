@@ -164,6 +164,22 @@ async def test_the_format_is_raised_before_a_snapshot_is_restored():
         assert (node.applier.applied_index, node.applier.restores) == (5, 1)
 
 
+async def test_a_read_waits_while_a_restore_makes_the_state_older():
+    async with applying() as node:
+        await node.advance(7)
+        readers = []
+
+        def restore(path):
+            node.last_applied = 5
+            readers.append(node.applier.when_applied(7))
+
+        node.restore = restore
+        await node.applier.restore(PATH, 5)
+        assert not readers[0].is_done
+        await wait_all_tasks_blocked()
+        assert (readers[0].is_done, node.calls[-1]) == (True, ("apply", 6, 7))
+
+
 async def test_a_failed_restore_keeps_the_old_state_and_its_verdict():
     async with applying() as node:
         await node.advance(7)

@@ -216,6 +216,15 @@ async def test_an_old_host_is_avoided_until_the_member_responds_at_its_new_addre
     assert (node.asked, node.route.avoids_stored) == (["stored n2"], True)
 
 
+async def test_a_node_that_exits_at_its_start_sends_no_probe(node, nursery):
+    node.move()
+    nursery.start_soon(node.clones.duplicates.run)
+    await trio.sleep(duplicates.INTERVAL - 0.5)
+    assert not node.asked
+    await trio.sleep(1)
+    assert node.asked == ["stored n2"]
+
+
 async def test_a_node_that_has_moved_looks_for_itself_at_its_stored_address(node):
     node.routes.configured["n1"] = "file n1"
     node.responses["stored n1"] = "other"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftd.raft.messages import AppendEntriesRequest, AppendEntriesResponse
+from raftd.raft.messages import AppendEntriesRequest, AppendEntriesResponse, RequestVoteRequest
 from raftd.raft.state import Role, Settings
 from tests.raftd.raft.lone import FIVE, THREE, in_role
 from tests.raftd.raft.network import Network
@@ -144,3 +144,26 @@ def test_random_election_timeouts_soon_produce_one_leader(seed: int) -> None:
     network = Network(FIVE, seed=seed, settings=Settings(election_timeout=(0.15, 0.3)))
     network.run(1.5, latency=0.005)
     assert len(network.leaders) == 1
+
+
+def test_a_reluctant_server_campaigns_only_after_all_willing_voters():
+    network = in_role(Role.FOLLOWER)
+    server, longest = network["n1"], network.settings.election_timeout[1]
+    server.running.set_reluctant(network.now, True)
+    deadline = server.state.election_deadline
+    assert deadline > network.now + longest
+    server.running.set_reluctant(network.now + 1, True)
+    assert server.state.election_deadline == deadline
+    server.running.set_reluctant(network.now, False)
+    assert server.state.election_deadline <= network.now + longest
+
+
+@pytest.mark.parametrize("silence_s", [0, 0.5, 60])
+def test_a_reluctant_server_with_the_longer_log_campaigns_right_after_the_others(silence_s):
+    network = in_role(Role.FOLLOWER, log=[1, 1])
+    server, settings = network["n1"], network.settings
+    server.running.set_reluctant(network.now, True)
+    server.state.last_leader_contact = network.now - silence_s
+    network.inject("n2", "n1", RequestVoteRequest(2, 1, 1, 1, pre_vote=True))
+    wait_s = max(0, settings.election_timeout[1] - silence_s) + settings.heartbeat_interval
+    assert server.state.election_deadline == pytest.approx(network.now + wait_s)

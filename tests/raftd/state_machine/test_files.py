@@ -259,6 +259,18 @@ def test_restoring_an_invalid_snapshot_changes_nothing(tmp_path: Path, make: Mak
     assert [path.name for path in (tmp_path / "state").iterdir()] == ["kv.db"]
 
 
+def test_a_snapshot_that_is_corrupted_while_it_is_copied_is_not_restored(tmp_path, monkeypatch):
+    with closing(SqliteState(tmp_path / "state")) as store:
+        store.snapshot(tmp_path / "snapshot")
+        fill(store, 7)
+        monkeypatch.setattr(
+            shutil, "copyfile", lambda old, new: new.write_bytes(old.read_bytes()[:-1])
+        )
+        with pytest.raises(ValueError, match="not a snapshot"):
+            store.restore(tmp_path / "snapshot")
+        assert len(items(store, Range(b""))) == 7
+
+
 def test_restoring_a_missing_file_or_a_directory_is_refused(tmp_path: Path) -> None:
     store = SqliteState(tmp_path / "state")
     for path in (tmp_path / "missing", tmp_path):

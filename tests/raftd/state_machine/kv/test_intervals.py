@@ -41,14 +41,16 @@ def store(tmp_path):
         yield state
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("seed", range(4))
-def test_random_requests_give_the_same_results_as_the_model(store, seed, monkeypatch):
+@pytest.mark.parametrize(
+    ("seed", "count"),
+    [(1, 110), *(pytest.param(seed, 400, marks=pytest.mark.long) for seed in range(4))],
+)
+def test_random_requests_give_the_same_results_as_the_model(store, seed, count, monkeypatch):
     monkeypatch.setattr(selecting, "RECENT_EVENTS", (0, 5, 50, 500)[seed])
     random = Random(seed)
     run(store, LeaseGrant(1), LeaseGrant(1), Put(b"raftd/x", b"own"))
     model, requests = Model((1, 2)), Requests(random, KEYS, BOUNDS, (1, 2))
-    for number in range(400):
+    for number in range(count):
         requests.newest = newest = store.last_applied
         for query in requests.select(), requests.transaction(writes=False):
             assert ask(store, query) == model.read(query, newest), query
@@ -65,8 +67,14 @@ def test_random_requests_give_the_same_results_as_the_model(store, seed, monkeyp
             txn = requests.transaction()
             assert change(store, txn) == model.apply(txn, newest + 1), txn
             assert describe(encode(OnBehalf(txn, 0))).isprintable()
-    assert len(model.events) > 300
+    assert len(model.events) > 0.75 * count
     assert ask(store, Get(b"raftd/x")).items
+
+
+def test_an_invalid_put_is_reported_before_an_invalid_read(store):
+    future = Select(b"a", revision=99)
+    assert do(store, future) == Code.FUTURE_REVISION
+    assert do(store, future, Assign(b"a", b"", keep_value=True)) == Code.NO_SUCH_KEY
 
 
 def test_joining_a_queue_does_not_pass_its_deleted_keys(store):
