@@ -167,3 +167,15 @@ def test_the_log_shows_intervals_and_no_values():
         "if value of all keys from a to before b = 6 bytes: put k, 6 bytes, the same lease;"
         " delete all keys from x on; else get k (client patroni)"
     )
+
+
+@pytest.mark.parametrize(("limit", "needed"), [("MAX_COMPARED_KEYS", 4), ("MAX_STORED_BYTES", 8)])
+def test_a_transaction_may_use_exactly_its_budget(store, monkeypatch, limit, needed):
+    """All releases must refuse the same transactions, because they compare their results."""
+    run(store, Put(b"a", b"12"), Put(b"b", b"1234"))
+    conditions = Condition(*ALL, "value", ">", b""), Condition(*ALL, "version", ">", 0)
+    txn = Transaction(conditions, (Assign(b"a", b"", keep_value=True),))
+    monkeypatch.setattr(transacting, limit, needed)
+    assert change(store, txn).succeeded
+    monkeypatch.setattr(transacting, limit, needed - 1)
+    assert change(store, txn) == Code.READS_TOO_MUCH
