@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from functools import partial
 from typing import Any, TypeVar
 
 import msgspec
@@ -44,9 +45,9 @@ class KeyStore:
         self.now_ms: Callable[[], int] = lambda: canned.NOW_MS
         """The leader's clock."""
         self.answers: dict[str, Callable[[Parameters], Parameters | Error]] = {
-            "Get": self._get,
-            "Range": self._range,
-            "History": self._history,
+            "Get": partial(self._answer_read, KeyStore._get),
+            "Range": partial(self._answer_read, KeyStore._range),
+            "History": partial(self._answer_read, KeyStore._history),
             "Put": self._put,
             "Delete": self._delete,
             "Txn": self._txn,
@@ -54,9 +55,11 @@ class KeyStore:
             "KeepAlive": self._keep_alive,
             "Revoke": self._revoke,
             "Close": self._close,
-            "List": self._list,
-            "Locks": self._locks,
+            "List": partial(self._answer_read, KeyStore._list),
+            "Locks": partial(self._answer_read, KeyStore._locks),
         }
+        self.local_copy: KeyStore | None = None
+        """What stale reads see instead of the current keys: see `fall_behind`."""
         self._interferences: dict[int, Callable[[], object]] = {}
         self._transactions = 0
         self._tables = KeyValueTables()
@@ -110,6 +113,17 @@ class KeyStore:
         """Delete a lease and its keys, and return whether it existed."""
         return self._apply(commands.LeaseRevoke((lease,))).existed
 
+    def copy(self) -> KeyStore:
+        """Return a store that has the current keys and leases, and gets no further changes."""
+        copy = KeyStore()
+        copy.revision = self.revision
+        self._cursor.connection.backup(copy._cursor.connection)
+        return copy
+
+    def fall_behind(self) -> None:
+        """Hide all further changes from stale reads, as a node does that lags behind the leader."""
+        self.local_copy = self.copy()
+
     def before_transaction(self, interfere: Callable[[], object], number: int = 1) -> None:
         """Call `interfere` just before the transaction with this number, counted from now."""
         self._interferences[self._transactions + number] = interfere
@@ -141,6 +155,11 @@ class KeyStore:
         return self._query(queries.ReadAt(False, ((last_event_id(revision), read),))).pages[0]
 
     # ---- the methods
+
+    def _answer_read(self, read: Callable[[KeyStore, Parameters], T], asked: Parameters) -> T:
+        if self.local_copy is not None and asked.get("stale"):
+            return read(self.local_copy, asked)
+        return read(self, asked)
 
     def _get(self, asked: Parameters) -> Parameters | Error:
         items = self._read(commands.Get(_bytes(asked["key"])), asked.get("revision")).items
