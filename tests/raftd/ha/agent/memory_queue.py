@@ -16,13 +16,17 @@ class MemoryQueue(Queue):
     """Sends its calls to `store` instead of a node."""
 
     def __init__(self):
-        self.unit = UNIT
+        super().__init__(UNIT, None, None)
+        self._pool = SimpleNamespace(do=self._answer)
         self.node = "node1"
+        self.calls = []
+        """The name of each call, whether it needs a quorum, and its error."""
+        self.observe_calls(lambda *call: self.calls.append(call))
         self.store = KeyStore()
         self.races = []
         """Each function runs once, just before one of the next transactions reaches the store."""
 
-    def _do(self, call, key="", *, needs_quorum=True):
+    async def _answer(self, call, *_):
         if self.races and call.method.endswith(".Txn"):
             self.races.pop(0)()
         return self.store.do(call)

@@ -114,6 +114,7 @@ def test_a_hold_is_kept_if_a_write_that_has_timed_out_arrives_during_the_retry(h
         raise OutcomeUnknown("timed out")
 
     holder.request("node1")
+    queue.store.fall_behind()
     queue.write = time_out
     with pytest.raises(OutcomeUnknown):
         holder.advance()
@@ -163,3 +164,26 @@ def test_the_hold_of_another_host_is_left_alone(holder, step):
     holder.advance()
     assert holder.queue.nodes() == ["node1", "node2", "node3"]
     assert (holder.hold, holder.tenure.hold) == (Hold("node3", step, lease), None)
+
+
+# ---- a node that lags behind
+
+
+def test_a_hold_that_was_ended_by_force_is_not_saved_from_a_lagging_node(holder):
+    lease = holder.take()
+    holder.advance()
+    holder.queue.store.fall_behind()
+    holder.queue.revoke(lease)
+    holder.advance()
+    assert holder.tenure.hold is None
+
+
+def test_a_hold_is_not_saved_if_only_a_lagging_node_shows_this_host_first(holder):
+    holder.queue.revoke(holder.standby.lease)
+    lease = holder.take()
+    holder.queue.store.fall_behind()
+    holder.queue.put(place_of(UNIT, holder.place.lease), None)
+    holder.queue.put(place_of(UNIT, lease), None)
+    holder.queue.enqueue("node3", QueueStatus.RUNS)
+    holder.advance()
+    assert holder.tenure.hold is None

@@ -10,7 +10,8 @@ import pytest
 from raftd.errors import NoQuorum
 from raftd.ha.agent.recorded_set import RecordedSet
 from raftd.workloads import keys
-from raftd.workloads.set_records import Setup
+from raftd.workloads.disk_users import AT_START
+from raftd.workloads.set_records import DataClaim, Setup
 from tests.raftd.ha.agent.memory_queue import UNIT, MemoryQueue
 
 CLAIM = keys.claim_of(UNIT)
@@ -171,3 +172,128 @@ def test_the_hosts_of_a_set_stay_if_an_agent_joins_before_their_deletion(queue):
     queue.races += [*deletions_of_record_and_history, lambda: queue.enqueue("node2")]
     recorded.drop()
     assert (queue.races, queue.text(host_key)) == ([], "")
+
+
+# ---- reading and updating
+
+
+def claim_of_node2(queue, *, has_lock):
+    lease = queue.enqueue("node2").lease if has_lock else 99
+    claim = DataClaim("node2", "machine2", "cluster", lease, ("srv.mount",))
+    queue.put(CLAIM, json.dumps(claim._asdict()))
+    return claim
+
+
+@pytest.mark.parametrize("has_lock", [False, True])
+def test_an_unreleased_claim_vetoes_a_standby_only_if_its_host_has_lost_the_lock(queue, has_lock):
+    claim_of_node2(queue, has_lock=has_lock)
+    recorded, _ = recorded_set(queue)
+    recorded._tenure.has_lock = False
+    assert bool(recorded.vetoes) != has_lock
+    queue.put(LAST_HOLDER, "node3")
+    recorded.read()
+    assert "unknown" in recorded.vetoes[0]
+
+
+def test_a_claim_that_is_released_between_two_reads_is_no_veto(queue):
+    claim = claim_of_node2(queue, has_lock=False)
+    list_locks = queue.store.answers["Locks"]
+
+    def release(asked):
+        queue.put(CLAIM, json.dumps(claim._replace(in_use=())._asdict()))
+        return list_locks(asked)
+
+    queue.store.answers["Locks"] = release
+    assert recorded_set(queue)[0].vetoes == []
+
+
+def test_a_change_during_a_read_is_found_by_the_next_read(queue):
+    recorded, _ = recorded_set(queue, Setup())
+    get = queue.get
+
+    def get_and_change(key):
+        if key == CLAIM:
+            del queue.get
+            queue.put(NEEDS, json.dumps({"safeguards": ["fence"]}))
+        return get(key)
+
+    queue.get = get_and_change
+    queue.put("raftd/other", "")
+    recorded.read()
+    recorded.read()
+    assert recorded.record.needs.safeguards == ("fence",)
+
+
+def test_the_record_is_read_when_that_is_due_or_this_host_has_just_got_the_lock(queue):
+    recorded, _ = recorded_set(queue)
+    recorded._tenure.has_lock = False
+
+    def reads(now, **options):
+        recorded._host.now = lambda: now
+        return recorded.poll(**options)
+
+    assert [reads(1), reads(3), reads(3, is_urgent=True), reads(3.5, is_urgent=True)] == [
+        1,
+        0,
+        1,
+        0,
+    ]
+    recorded._tenure.has_lock = True
+    assert [reads(3.5), reads(3.5, is_urgent=True), reads(3.5, is_urgent=True)] == [0, 1, 0]
+    assert recorded.confirm()
+    assert [reads(3.5), reads(3.5), reads(9)] == [1, 0, 1]
+
+
+def test_a_new_lease_reads_the_record_again_because_the_cluster_may_have_been_restored(queue):
+    recorded, _ = recorded_set(queue)
+    assert recorded.confirm()
+    recorded.read()
+    assert recorded.has_unreleased_claim
+    queue.identity = lambda: ("node1", "restored")
+    recorded._tenure.lease += 1
+    recorded.read()
+    assert (recorded.record.is_claim_unknown, recorded.has_unreleased_claim) == (True, False)
+    revision = queue.store.revision
+    recorded.release()
+    assert queue.store.revision == revision
+
+
+def test_a_claim_writes_the_entries_of_the_replicated_disks(queue):
+    recorded, _ = recorded_set(queue, Setup())
+    assert not recorded.needs_claim
+    recorded._own.replicated_disks = {"shop": AT_START}
+    assert recorded.needs_claim
+    assert recorded.confirm()
+    recorded._own.replicated_disks = {}
+    recorded.read()
+    assert "shop" in recorded.vetoes[0]
+
+
+@pytest.mark.parametrize("setup", [Setup(mounts={"srv.mount": ""}), Setup(hazards=("containers",))])
+def test_a_mount_or_a_hazard_needs_a_claim_even_on_a_host_that_lacks_it(queue, setup):
+    recorded, _ = recorded_set(queue, setup)
+    assert recorded.needs_claim
+    assert recorded.confirm()
+    assert recorded_set(queue, Setup())[0].needs_claim
+
+
+def test_an_update_uses_the_lease_of_a_hold_and_is_retried_after_a_delay(queue):
+    recorded, lease = recorded_set(queue)
+    recorded._tenure.hold = queue.enqueue("node1").lease
+    queue.revoke(lease)
+    queue.races.append(lambda: queue.put(NEEDS, "{}"))
+    recorded.update()
+    recorded.update()
+    assert queue.text(CLAIM) is None
+    queue.put(NEEDS, "{}")
+    recorded._host.now = lambda: 1.5
+    recorded.update()
+    assert in_use(queue) == ["srv.mount"]
+
+
+def test_an_accepted_risk_outlasts_the_last_agent_but_the_history_and_the_hosts_do_not(queue):
+    queue.put(NEEDS, json.dumps({"accepted": ["local-data"]}))
+    for key in (LAST_HOLDER, f"{keys.hosts_of(UNIT)}node1", f"{keys.hosts_of(UNIT)}node2"):
+        queue.put(key, "")
+    retired(queue).drop()
+    assert queue.keys("raftd/") == [NEEDS]
