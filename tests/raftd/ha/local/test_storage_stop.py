@@ -19,15 +19,9 @@ START_ORDER = [ACTIVATE, UNLOCK, FSCK, MOUNT, APP]
 
 
 class RunningSet(Systemd):
-    """`properties` overrides the facts, so a unit that is active there does not stop."""
-
     def __init__(self):
         super().__init__([*LUKS_ON_LVM, *(f"{name} is active" for name in START_ORDER)])
         self.properties = {name: {"since_s": at} for at, name in enumerate(START_ORDER, 1)}
-
-    def show(self, names, wait):
-        units = super().show(names, wait)
-        return [unit._replace(**self.properties.get(unit.id, {})) for unit in units]
 
     @property
     def stopped(self):
