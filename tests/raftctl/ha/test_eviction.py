@@ -8,7 +8,7 @@ import pytest
 
 from raftctl.commands.ha import eviction
 from raftd.workloads import agents, services
-from raftd.workloads.keys import DRAIN_REQUESTED, SERVICES, report_of
+from raftd.workloads.keys import DRAIN_REQUESTED, SERVICES, needs_of, report_of
 from tests.raftctl.ha.units_cluster import Cluster, poll_in_virtual_time
 from tests.support import canned
 from tests.support.fake_daemon import Error
@@ -131,10 +131,12 @@ def test_a_new_holder_without_the_mount_is_reported(raftctl, cluster, command, h
     assert (warning not in raftctl(*command).err) == has_mount
 
 
-@pytest.mark.parametrize("obstacle", ["hold", "broken", "drained", "problem"])
+@pytest.mark.parametrize("obstacle", ["hold", "held", "stuck", "broken", "drained", "problem"])
 def test_a_set_stays_with_a_hold_or_without_a_standby(raftctl, fake_node, cluster, obstacle):
     if obstacle == "hold":
         cluster.keys[f"raftd/holds/{UNIT}"] = "{}"
+    elif obstacle in {"held", "stuck"}:
+        cluster.units[UNIT][0] = ("node1", "is held" if obstacle == "held" else "cannot stop it")
     elif obstacle == "broken":
         cluster.units[UNIT][1] = ("node2", "is broken: has failed (exit-code)")
     elif obstacle == "drained":
@@ -143,6 +145,41 @@ def test_a_set_stays_with_a_hold_or_without_a_standby(raftctl, fake_node, cluste
         cluster.status["members"][1]["problem"] = "disk full"
     assert raftctl(*MOVE).code == 6
     assert "app.service stays on node1" in raftctl(*DRAIN).text
+    assert fake_node.asked("Close") == []
+
+
+def test_only_the_partitioned_hosts_lease_is_closed_and_only_once(raftctl, fake_node, cluster):
+    cluster.units["db.service"] = [("node3", "runs"), ("node2", "waits")]
+    polls = iter(range(6))
+
+    def move_slowly():
+        if fake_node.asked("Close") and next(polls, None) is None:
+            Cluster._move(cluster)
+
+    cluster._move = move_slowly
+    cluster.keys[f"{SERVICES}{UNIT}"] = services.encode(services.Move("node1"))
+    assert raftctl(*DRAIN).code == 0
+    assert [call["lease"] for call in fake_node.asked("Close")] == [1]
+    methods = [name.rpartition(".")[2] for name, _ in fake_node.calls]
+    assert "Txn" in methods[methods.index("Close") :]
+    recorded = services.decode(services.Move(), cluster.keys[f"{SERVICES}{UNIT}"])
+    assert recorded[:3] == ("", "node1", services.WAS_DRAINED)
+
+
+def test_a_lease_is_not_closed_for_another_standby_than_the_target(raftctl, fake_node, cluster):
+    cluster.units[UNIT].append(("node3", "waits"))
+    cluster.keys["raftd/drained/node2"] = ""
+    assert (raftctl(*MOVE).code, fake_node.asked("Close")) == (6, [])
+
+
+@pytest.mark.parametrize("change", ["hold", "risk"])
+def test_a_lease_is_not_closed_on_the_word_of_a_lagging_node(raftctl, fake_node, cluster, change):
+    cluster.report(1, units=(UNIT, "srv.mount"))
+    cluster.keys[needs_of(UNIT)] = json.dumps({"accepted": ["unfenced-disk"]})
+    cluster.locks({})
+    cluster.store.fall_behind()
+    cluster.keys[f"raftd/holds/{UNIT}" if change == "hold" else needs_of(UNIT)] = "{}"
+    assert raftctl(*DRAIN).code == (0 if change == "hold" else 6)
     assert fake_node.asked("Close") == []
 
 

@@ -95,3 +95,12 @@ def test_a_recorded_result_is_final(raftctl, store, overlong_run, monkeypatch):
     monkeypatch.setenv("SERVICE_RESULT", "timeout")
     raftctl(*CLAIM, "--ended")
     assert store.record()["result"] == "success"
+
+
+def test_a_result_is_recorded_through_a_node_that_has_not_applied_the_claim(
+    raftctl, store, request
+):
+    store.fall_behind()
+    request.getfixturevalue("overlong_run")
+    assert raftctl(*CLAIM, "--ended").code == 0
+    assert store.record()["result"] == "success"

@@ -154,6 +154,46 @@ def test_data_on_is_refused_while_another_host_runs_the_set(refusal, cluster, st
     assert (code, "is active on node2" in message) == (6, True)
 
 
+def test_a_lagging_node_hides_neither_a_new_claim_nor_a_running_set(refusal, cluster):
+    cluster.set_claim(CLAIM._replace(in_use=()))
+    cluster.fall_behind()
+    cluster.enqueue(2, QueueStatus.RUNS)
+    assert "is active on node2" in refusal("--data-on", "node1")[1]
+    cluster.set_claim(CLAIM._replace(node="node2"))
+    assert "node2, not node3, may still use" in refusal("--confirm-off", "node3")[1]
+
+
+def test_data_on_changes_nothing_for_the_claims_own_machine_but_replaces_an_earlier_one(
+    record, cluster
+):
+    assert not record("--data-on", "node3")["changed"]
+    cluster.enqueue(2, QueueStatus.RUNS)
+    cluster.set_claim(DataClaim("node2", "machine2", "cluster", 2, (MOUNT,)))
+    assert not record("--data-on", "node2")["changed"]
+    cluster.set_claim(DataClaim("node2", "the replaced machine", "cluster"))
+    assert record("--data-on", "node2")["claim"]["machine_id"] == "machine2"
+
+
+def test_the_command_waits_for_vetoed_agents_only_after_a_change(record, cluster):
+    clock = units_record.time
+    began_ms = clock.ms
+    record()
+    assert clock.ms == began_ms
+    record("--confirm-off", "node3")
+    assert clock.ms > began_ms + 2000
+    began_ms = clock.ms
+    cluster.before_transaction(lambda: cluster.enqueue(2, QueueStatus.WAITS))
+    record("--accept", "local-data")
+    assert clock.ms == began_ms
+
+
+def test_a_record_that_keeps_changing_is_an_error(raftctl, cluster):
+    for number in range(1, 6):
+        cluster.before_transaction(lambda: cluster.set_claim(CLAIM), number)
+    result = raftctl("units", "record", "app", "--accept", "local-data")
+    assert "keeps changing" in result.err
+
+
 def test_data_on_is_refused_while_the_claims_host_is_starting_the_set(refusal, cluster):
     cluster.enqueue(2, QueueStatus.WAITS)
     cluster.set_claim(DataClaim("node2", "machine2", "cluster", lease=2))

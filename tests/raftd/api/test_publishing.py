@@ -2,6 +2,7 @@
 
 import os
 import time
+from functools import partial
 
 import trio
 
@@ -153,6 +154,29 @@ async def test_marking_a_run_as_lost_does_not_overwrite_a_concurrent_claim(
         monkeypatch.setattr(store, "txn", txn_after_a_claim)
         await lost_runs.mark(store, leader.name, "b", timeout=5)
         assert await values(leader, b"raftd/jobs/", 0) == [b"the next run"]
+
+
+async def test_lost_runs_are_found_on_all_pages_and_the_search_needs_no_quorum(
+    autojump_clock, tmp_path, monkeypatch
+):
+    async with running(tmp_path, raft=CALM) as cluster:
+        leader = await cluster.leader()
+        store = Store(leader.node)
+        runs = [
+            tracked_run(boot="earlier", result="success"),
+            tracked_run(process=job_host.identify(str(os.getpid()))),
+            tracked_run(boot="earlier"),
+        ]
+        for number, run in enumerate(runs):
+            await store.put(b"raftd/jobs/%d" % number, run, **AS_DAEMON)
+        monkeypatch.setattr(store, "range", partial(store.range, limit=1))
+        await lost_runs.mark(store, leader.name, "", timeout=5)
+        assert await values(leader, b"raftd/jobs/", 0) == runs
+        await lost_runs.mark(store, leader.name, "b", timeout=5)
+        marked = [b'"lost"' in value for value in await values(leader, b"raftd/jobs/", 0)]
+        assert marked == [False, False, True]
+        cluster.network.isolate(leader.name, [*cluster.hosts])
+        await lost_runs.mark(store, leader.name, "b", timeout=5)
 
 
 async def test_a_note_ends_with_its_drain_even_if_the_key_remains(autojump_clock, tmp_path):

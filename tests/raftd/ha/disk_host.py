@@ -8,6 +8,7 @@ import pytest
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
 from raftd.ha.base.worker import Worker
+from raftd.ha.cluster.call_errors import as_failure
 from raftd.ha.cluster.connection import NodeConnection
 from raftd.ha.disk import copy as copies
 from raftd.ha.disk import device_names, directory, drbd, nfs, release
@@ -97,7 +98,8 @@ class DiskHost:
             return call.answer({"status": status})
         if not self.has_quorum:
             raise Failure("there is no quorum", ExitCode.NO_QUORUM)
-        return self.store.do(call)
+        with as_failure():
+            return self.store.do(call)
 
     def start(self, words, **_):
         self.commands.append(line := " ".join(words))

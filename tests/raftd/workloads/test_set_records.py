@@ -174,3 +174,38 @@ def test_a_vetoed_holder_yields_to_a_last_resort_but_not_to_another_vetoed_host(
     assert services.better(vetoed, "node2", ()) is None
     assert services.better([*vetoed, last_resort], None, ()) is last_resort
     assert services.better([last_resort, *vetoed], None, ("node3",)) is None
+
+
+@pytest.mark.parametrize("reads_before_start", range(4))
+def test_a_start_between_two_reads_does_not_make_the_claim_unknown(reads_before_start):
+    def items_after_start(host, revision):
+        values = claimed(DISK, host=host).changes(SetRecord(UNIT))
+        values |= {HOLDER: host.node, MOVE: services.encode(Move(host.node))}
+        return {key: Item(key, text.encode(), 1, revision, 1, None) for key, text in values.items()}
+
+    states = [items_after_start(NODE1, 1)] * reads_before_start + [items_after_start(NODE2, 2)] * 4
+    record = set_records.load(UNIT, lambda key: states.pop(0).get(key), "cluster")
+    assert (record.claim.node, record.is_claim_unknown) == ("node2", False)
+
+
+def test_a_set_is_contested_if_another_host_may_have_its_data_or_disk():
+    for setup in (DISK, LOCAL):
+        record = claimed(setup)
+        assert (record.is_contested_for("node1"), record.is_contested_for("node2")) == (False, True)
+        unknown = record._replace(is_claim_unknown=True)
+        assert (unknown.is_contested_for("node1"), unknown.data_node) == (True, "")
+    assert not claimed(DISK).released().is_contested_for("node2")
+
+
+def test_a_record_protects_data_unless_it_has_only_addresses():
+    setups = [Setup(mounts={MOUNT: ""}), Setup(safeguards=(FENCE,)), Setup(hazards=(MOUNT,)), LOCAL]
+    assert all(claimed(setup).protects_data for setup in setups)
+    assert not claimed(Setup(addresses=("192.0.2.10",))).protects_data
+
+
+def test_only_changed_keys_are_written_and_an_unknown_claim_counts_as_changed():
+    needs_key = keys.needs_of(UNIT)
+    old = claimed(DISK)._replace(revisions={needs_key: 1})
+    assert old.changes(old) == {}
+    assert old.changes(old._replace(revisions={})).keys() == {needs_key}
+    assert old.changes(old._replace(is_claim_unknown=True)).keys() == {keys.claim_of(UNIT)}
