@@ -5,7 +5,6 @@ rules         reads these files
 marker        selects their tests for `make test`
 test_rules    checks that the rules match ARCHITECTURE.md, the tests and the source
 __main__      `make test-mutations`, which tries each mutation in a copy of the source tree
-tree          makes that copy
 trial         runs one test in that copy, and examines its failure
 sampling      `make test-mutants`, which tries a random sample of mechanical mutations
 """

@@ -4,31 +4,48 @@ The tests run in a temporary copy of the source tree, so the checkout never chan
 """
 
 import argparse
+import os
+import shutil
+import subprocess
 import sys
-from contextlib import AbstractContextManager, nullcontext
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 from tests.safety.rules import RULES, Rule
-from tests.safety.tree import copied_tree, replaced, run_python
+from tests.support.paths import REPOSITORY
+
+NOT_COPIED = shutil.ignore_patterns(".*", "__pycache__", "build", "dist", "wheels")
 
 
-def mutated(root: Path, rule: Rule) -> AbstractContextManager[None]:
+@contextmanager
+def mutated(root: Path, rule: Rule) -> Iterator[None]:
     """Apply the rule's edit, if it has one. The trial itself injects a simulation's mutation."""
     if not rule.file:
-        return nullcontext()
-    return replaced(root, rule.file, rule.mutated_source(root))
+        yield
+        return
+    source, path = rule.mutated_source(root), root / rule.file
+    original = path.rename(root / "original")  # keeps its time, so its bytecode stays valid
+    path.write_text(source)
+    try:
+        yield
+    finally:
+        original.replace(path)
 
 
 def try_mutations(root: Path, rules: dict[str, Rule]) -> int:
     """Print a line for each mutation, and return the exit status."""
+    run = partial(subprocess.run, cwd=root, env=os.environ | {"PYTHONPATH": str(root)}, text=True)
     tests = sorted({rule.test for rule in rules.values()})
-    if run_python(root, "-m", "pytest", "-q", *tests).returncode:
+    if run([sys.executable, "-m", "pytest", "-q", *tests]).returncode:
         print("The tests must pass without a mutation.")
         return 1
     caught = 0
     for name, rule in rules.items():
         with mutated(root, rule):
-            trial = run_python(root, "-Bm", "tests.safety.trial", name, capture_output=True)
+            trial = run([sys.executable, "-Bm", "tests.safety.trial", name], capture_output=True)
         caught += trial.returncode == 0
         reason = (trial.stdout or trial.stderr).strip().rpartition("\n")[2]
         print(f"{'MISSED' if trial.returncode else 'caught'}  {name:48} {reason:.90}", flush=True)
@@ -44,8 +61,9 @@ def main() -> int:
         if not any(part in name for name in RULES):
             parser.error(f"no mutation in tests/safety has {part!r} in its name")
     rules = {name: rule for name, rule in RULES.items() if any(part in name for part in parts)}
-    with copied_tree() as root:
-        return try_mutations(root, rules)
+    with tempfile.TemporaryDirectory(prefix="raftd-mutations-") as directory:
+        shutil.copytree(REPOSITORY, directory, symlinks=True, ignore=NOT_COPIED, dirs_exist_ok=True)
+        return try_mutations(Path(directory), rules)
 
 
 if __name__ == "__main__":

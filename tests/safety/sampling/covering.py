@@ -2,31 +2,32 @@
 
 import hashlib
 import os
-import shutil
+import subprocess
+import sys
 from pathlib import Path
 from xml.etree import ElementTree
 
 import coverage
 
-from tests.safety.tree import run_python
+from tests.safety.sampling.modules import MODULES
+from tests.support.paths import REPOSITORY
 
-QUICK = ("-m", "safety or not (system or long)", "--ignore=tests/hosts", "--ignore=tests/project")
-"""The deterministic tests of `make test` that execute raftd's code."""
+QUICK = ("-m", "safety or not (system or long)", "--ignore=tests/hosts")
+"""Selects the deterministic tests of `make test`."""
 
 
 class Coverage:
     """The lines and the duration of each quick test, saved until a Python file changes."""
 
-    def __init__(self, root: Path, cache: Path) -> None:
-        folder = cache / f"coverage-{_digest(root)}"
-        if not folder.exists():
-            _measure(root, folder)
+    def __init__(self, cache: Path) -> None:
+        folder = cache / f"coverage-{digest()}"
+        if not (folder / "complete").exists():
+            _measure(folder)
         self._data = coverage.CoverageData(folder / "lines")
         self._data.read()
-        cases = ElementTree.parse(folder / "junit.xml").iter("testcase")
         self._durations = {
-            f"{case.get('classname').replace('.', '/')}.py::{case.get('name')}": case.get("time")
-            for case in cases
+            _dotted(f"{case.get('classname')}.{case.get('name')}"): float(case.get("time"))
+            for case in ElementTree.parse(folder / "junit.xml").iter("testcase")
         }
 
     def tests(self, file: str, lines: range) -> dict[str, float]:
@@ -35,9 +36,14 @@ class Coverage:
         The tests that are most likely to catch a bug in the file come first."""
         contexts = self._data.contexts_by_lineno(file)
         names = {context.rpartition("|")[0] for line in lines for context in contexts.get(line, ())}
-        tests = {name: float(self._durations[name]) for name in names - {""}}
+        tests = {name: self._durations[_dotted(name)] for name in names - {""}}
         ordered = sorted(tests, key=lambda name: (-_affinity(name, file), tests[name], name))
         return {name: tests[name] for name in ordered}
+
+
+def _dotted(test: str) -> str:
+    """Return a form of the test's name that is the same for pytest's id and for JUnit's name."""
+    return test.replace(".py::", ".").replace("::", ".").replace("/", ".")
 
 
 def _affinity(test: str, file: str) -> int:
@@ -46,21 +52,24 @@ def _affinity(test: str, file: str) -> int:
     return len(set(Path(test_path).parts) & set(Path(file).parts))
 
 
-def _measure(root: Path, folder: Path) -> None:
-    (root / "coverage.ini").write_text("[run]\nsource = raftd,raftctl\nrelative_files = true\n")
-    workers = ("-n", str(len(os.sched_getaffinity(0))), "--dist=loadgroup")
-    measuring = ("--cov", "--cov-config=coverage.ini", "--cov-context=test", "--cov-report=")
-    arguments = ("-m", "pytest", "-q", *workers, *measuring, "--junitxml=junit.xml", *QUICK)
-    if run_python(root, *arguments).returncode:
+def _measure(folder: Path) -> None:
+    folder.mkdir(parents=True, exist_ok=True)
+    settings = folder / "coverage.ini"
+    settings.write_text(
+        f"[run]\ninclude = {','.join(MODULES)}\nrelative_files = true\ndata_file = {folder}/lines\n"
+    )
+    command = [sys.executable, "-m", "pytest", "-q", *QUICK, f"--junitxml={folder}/junit.xml"]
+    command += ["-n", str(len(os.sched_getaffinity(0))), "--dist=loadgroup"]
+    command += ["--cov", f"--cov-config={settings}", "--cov-context=test", "--cov-report="]
+    if subprocess.run(command, cwd=REPOSITORY, check=False).returncode:
         raise SystemExit("The tests must pass without a mutation.")
-    folder.mkdir(parents=True)
-    shutil.move(root / ".coverage", folder / "lines")
-    shutil.move(root / "junit.xml", folder / "junit.xml")
+    (folder / "complete").touch()
 
 
-def _digest(root: Path) -> str:
-    digest = hashlib.sha256()
-    for path in sorted(root.rglob("*.py")):
-        if not path.is_relative_to(root / "tests/safety"):
-            digest.update(path.read_bytes())
-    return digest.hexdigest()[:12]
+def digest() -> str:
+    """Return a hash of the source and the tests."""
+    result = hashlib.sha256()
+    for folder in ("raftd", "raftctl", "tests/raftd", "tests/raftctl"):
+        for path in sorted((REPOSITORY / folder).rglob("*.py")):
+            result.update(path.read_bytes())
+    return result.hexdigest()[:12]

@@ -29,6 +29,8 @@ class Mutant:
     file: str
     original: str
     """The text of the file."""
+    function: str
+    """The qualified name of the function or method that changes."""
     kind: str
     lines: range
     """A test can notice the change only if it executes one of these lines."""
@@ -50,24 +52,24 @@ class Mutant:
 
 
 def mutants_of(file: str, source: str) -> Iterator[Mutant]:
-    for function in _functions(ast.parse(source)):
+    for name, function in _functions(ast.parse(source)):
         for node in _nodes(function):
             for kind, text in _replacements(node, function):
                 target = node.test if kind in ("never", "always") else node
-                yield Mutant(file, source, kind, _lines(target), ((target, text),))
+                yield Mutant(file, source, name, kind, _lines(target), ((target, text),))
             if function.name == "__init__":
                 continue
             for first, second in _swappable(node):
                 edits = ((first, _text(source, second)), (second, _text(source, first)))
-                yield Mutant(file, source, "swap", _lines(first), edits)
+                yield Mutant(file, source, name, "swap", _lines(first), edits)
 
 
-def _functions(scope: ast.Module | ast.ClassDef) -> Iterator[ast.AST]:
+def _functions(scope: ast.AST, prefix: str = "") -> Iterator[tuple[str, ast.AST]]:
     for node in scope.body:
         if isinstance(node, ast.ClassDef):
-            yield from _functions(node)
+            yield from _functions(node, f"{prefix}{node.name}.")
         elif isinstance(node, FUNCTIONS):
-            yield node
+            yield prefix + node.name, node
 
 
 def _nodes(node: ast.AST) -> Iterator[ast.AST]:

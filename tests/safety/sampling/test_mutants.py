@@ -1,10 +1,11 @@
 """The generator produces the intended mutants, and the list of modules is current."""
 
+import runpy
 from textwrap import dedent
 
-from tests.safety.sampling.__main__ import batches
 from tests.safety.sampling.modules import MODULES
 from tests.safety.sampling.mutants import mutants_of
+from tests.safety.sampling.trials import inject
 from tests.support.paths import REPOSITORY
 
 
@@ -58,11 +59,14 @@ def test_conditions_and_arguments_are_changed():
     assert [lines[1] for lines in bodies(body, "flip")] == ["return read(stale=True)"]
 
 
-def test_batches_keep_the_order_and_end_at_the_time_limit():
-    tests = {f"test_{number}": 1.0 for number in range(100)}
-    result = list(batches(tests, limit_s=30))
-    assert [len(batch) for batch in result] == [2, 8, 20]
-    assert [name for batch in result for name in batch] == list(tests)[:30]
+def test_an_injected_mutant_changes_a_decorated_method_that_is_already_in_use(tmp_path):
+    source = "class Log:\n    @property\n    def is_synced(self):\n        return True\n"
+    file = tmp_path / "log.py"
+    file.write_text(source)
+    log = runpy.run_path(str(file))["Log"]()
+    (mutant,) = mutants_of(str(file), source)
+    inject(mutant, [type(log).is_synced.fget])
+    assert log.is_synced is False
 
 
 def test_each_listed_module_exists():
