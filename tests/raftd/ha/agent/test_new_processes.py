@@ -11,7 +11,7 @@ from raftd.workloads import agents, keys, run_notes
 from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_disks import MOUNT
-from tests.raftd.ha.agent.elections_host import UNIT
+from tests.raftd.ha.agent.elections_host import TARGET, UNIT
 from tests.raftd.ha.agent.elections_memory import is_in, new_holder, new_host, new_standby
 from tests.raftd.ha.agent.steps import CHECK, FENCED, SLOW, USUAL, hold, prefer, report, resume
 
@@ -79,6 +79,32 @@ def test_a_standby_keeps_its_place_in_a_reload_unless_its_ttl_has_changed(new_st
         world.run(1.6)
         assert (agent.state, world.nodes.order()[1:]) == (State.REPLACED, order)
     assert world.nodes.store.leases()[world.queue()[2].lease].ttl_ms == SLOW.ttl_s * 1000
+
+
+def test_a_set_that_has_enabled_fencing_gets_a_fenced_lease_before_its_next_start(new_holder):
+    host = new_holder()
+    world = host.world
+    world.nodes.revoke(world.queue()[1].lease)
+    hold(world, "node1")
+    world.run(1.5)
+    host.stop()
+    host.settings = Settings(FENCED)
+    host.watchdog.start()
+    host.reload_elect()
+    world.run(1)
+    resume(world)
+    world.run_until(lambda: is_in(host, State.RUNNING))
+    assert host.files.load_lease().margins == FENCED
+    world.assert_order("arm fence", "systemctl start")
+
+
+def test_a_standby_whose_set_needs_another_ttl_queues_again(new_standby):
+    host = new_standby(unit=TARGET)
+    world = host.world
+    host.has_service = True
+    host.files.reloads += 1
+    world.run(1.5)
+    assert host.files.load_lease().margins == USUAL
 
 
 def test_a_new_process_retries_its_lease_while_systemd_hangs(new_holder):

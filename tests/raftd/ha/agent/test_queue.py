@@ -1,11 +1,17 @@
 """`Queue`, `FormerLocks` and `Switchover` read and change the queues of a set's locks."""
 
+import fcntl
+import os
+import signal
+import socket
 from types import SimpleNamespace
 
 import pytest
 
+from raftd.client.blocking import BlockingNetwork
 from raftd.errors import NoQuorum
 from raftd.ha.agent.former_locks import FormerLocks
+from raftd.ha.agent.lock import SignallingNetwork
 from raftd.ha.agent.switchover import DEQUEUE_INTERVAL_S, Switchover
 from raftd.workloads import keys, services
 from raftd.workloads.services import Move
@@ -194,3 +200,15 @@ def test_no_call_for_the_standbys_delays_a_stop_that_is_due(queue, holder, queri
     holder.tenure.must_stop = not queries
     assert not holder.switchover.dequeue_unready()
     assert (len(holder.queries), len(queue.calls)) == (queries, min(queries, 1))
+
+
+# ---- the sockets
+
+
+def test_a_reply_signals_the_agent(monkeypatch):
+    with socket.socket(socket.AF_UNIX) as unconnected:
+        monkeypatch.setattr(BlockingNetwork, "_open", lambda *_: unconnected)
+        SignallingNetwork()._open("", None)
+        assert fcntl.fcntl(unconnected, fcntl.F_GETOWN) == os.getpid()
+        assert fcntl.fcntl(unconnected, fcntl.F_GETSIG) == signal.SIGURG
+        assert fcntl.fcntl(unconnected, fcntl.F_GETFL) & os.O_ASYNC

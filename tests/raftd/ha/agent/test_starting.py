@@ -251,6 +251,28 @@ def test_a_host_backs_off_after_a_failed_start_and_is_repaired_by_a_successful_o
     assert world.states() == {"node1": QueueStatus.RUNS}
 
 
+def test_a_missing_link_is_no_fault_of_the_host_and_its_return_ends_the_back_off(new_host):
+    host = new_host(needs_address=True, has_link=False)
+    world = host.world
+    host.elect()
+    world.run(2)
+    assert (host.starts, host.agent.eligibility.failures) == (2, 0)
+    host.set_link(is_up=True)
+    world.run_until(lambda: is_in(host, State.RUNNING), 0.7)
+
+
+def test_a_repaired_blocker_clears_the_failures_of_a_standby(new_standby):
+    host = new_standby(has_program=False)
+    world = host.world
+    host.agent.set_eligibility(Eligibility("it has failed", is_broken=True))
+    world.run(1)
+    assert world.states()["node1"].startswith(QueueStatus.CANNOT_START)
+    assert sum("cannot start" in line for line in host.said) == 1
+    host.has_program = True
+    world.run(3)
+    assert world.states()["node1"] == QueueStatus.WAITS
+
+
 def test_a_slow_start_that_never_completes_is_noted_for_the_history(new_host):
     host = new_host(start_s=100)
     world = host.world

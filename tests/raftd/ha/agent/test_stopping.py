@@ -154,6 +154,19 @@ def test_a_service_with_an_optional_check_stays_until_a_standby_is_eligible(new_
     assert world.states()["node1"] == f"{services.FAILED_CHECK}status 1)"
 
 
+def test_a_flapping_set_stays_for_a_while_unless_its_host_is_drained(new_holder):
+    host = new_holder(check=QUICK_CHECK._replace(standby=True, required=False))
+    world = host.world
+    for number in range(services.FLAP_COUNT):
+        world.put(f"{keys.flaps_of(UNIT)}{number}.node", "node2")
+    host.check_status = 1
+    world.run(2)
+    assert world.states() == {"node1": QueueStatus.AILING, "node2": QueueStatus.WAITS}
+    world.put(f"{keys.DRAINED}node1", "")
+    world.run_until(lambda: is_in(host, State.WAITING))
+    assert not world.has_done(f"put {keys.FLAPS}")
+
+
 def test_a_set_that_needs_the_lock_of_another_set_is_stopped_and_then_killed(new_holder):
     host = new_holder(stop_s=1000)
     world = host.world
@@ -176,6 +189,7 @@ def test_a_busy_mount_keeps_the_lock_and_is_reported_with_its_users(new_holder):
     world.actions.clear()
     world.run(2)
     assert not world.has_done("systemctl stop")
+    assert host.until > world.now + USUAL.ttl_s - 2.5
     host.is_busy = False
     world.run_until(lambda: host.process.has_ended, STUCK_S)
     assert (world.record().claim.in_use, world.nodes.order()) == ((), ["node2"])

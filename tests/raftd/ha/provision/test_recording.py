@@ -121,3 +121,14 @@ def test_local_data_counts_only_if_each_search_shows_it(store, monkeypatch, sear
     monkeypatch.setattr(safety, "in_child", lambda *_: results.pop(0))
     monkeypatch.setattr(safety.time, "sleep", pauses.append)
     assert (recording(store).safety.inspect(), len(pauses)) == (confirmed, len(searches) - 1)
+
+
+def test_the_scripts_of_a_service_are_examined_and_a_failed_blkid_gives_no_uuid(monkeypatch):
+    shown = "ExecStart={ path=/opt/start ; argv[]=start now ; ignore_errors=no ; }"
+    monkeypatch.setattr(safety, "run", lambda *_: shown)
+    monkeypatch.setattr(safety.service_commands, "local_programs", lambda _: ["start"])
+    monkeypatch.setattr(safety.service_commands, "script", lambda _: "docker run app")
+    assert safety._command_texts(APP)[1:] == ["docker run app"]
+    results = [(0, "1234\n"), (2, "an error")]
+    monkeypatch.setattr(safety, "in_child", lambda *_: results.pop(0))
+    assert (safety._uuid("/dev/sdb"), safety._uuid("/dev/sdb")) == ("1234", "")
