@@ -6,7 +6,8 @@ from collections.abc import Iterable, Sequence
 
 from raftctl.output import json_fields, table
 from raftctl.output.command_connection import CommandConnection
-from raftctl.output.table import Cell, Column
+from raftctl.output.printer import Printer
+from raftctl.output.table import Column
 from raftd.client.calls import as_bytes, wire
 from raftd.client.values import Item, Text
 from raftd.ha.base.text import columns, cut, readable
@@ -31,13 +32,14 @@ def show(
     heads: Sequence[Column] = ()
     for page in pages:
         if connection.json:
-            for item in page:
-                printer.json(json_fields.item_json(item, base64=base64, keys_only=keys_only))
+            printer.json_lines(
+                json_fields.item_json(item, base64=base64, keys_only=keys_only) for item in page
+            )
         elif keys_only:
             printer.lines(_shown(item.key, base64) for item in page)
         else:
             before, heads = heads, _heads(page)
-            lines = _table(connection, page, heads, base64)
+            lines = _table(printer, page, heads, base64)
             printer.lines(lines[1:] if heads is before else lines)
 
 
@@ -46,27 +48,33 @@ def _heads(page: Sequence[Item]) -> Sequence[Column]:
 
 
 def _table(
-    connection: CommandConnection, page: Sequence[Item], heads: Sequence[Column], base64: bool
+    printer: Printer, page: Sequence[Item], heads: Sequence[Column], base64: bool
 ) -> list[str]:
-    """Format one page as a table. On a terminal, values are truncated to fit the line."""
-    printer = connection.printer
-    rows = []
-    for item in page:
-        lease = [str(item.lease or "-")] if heads is _WITH_LEASES else []
-        rows.append([str(item.modified), _shown(item.key, base64), *lease])
-    used = sum(
-        max(len(head.title), *(columns(row[number]) for row in rows)) + 2
-        for number, head in enumerate(heads[:-1])
-    )
-    room = max(20, printer.columns - used) if printer.terminal else None
-    for row, item in zip(rows, page, strict=True):
-        if room is None:
-            row.append(_shown(item.value, base64))
-        else:
-            value = _start_of(item.value, room, base64)
-            row.append(cut(value, room, printer.symbols.ellipsis))
-    cells = [[Cell(text) for text in row] for row in rows]
-    return table.render(heads, cells, max(printer.columns, used + 20), printer.paint)
+    revisions = [str(item.modified) for item in page]
+    keys = [_shown(item.key, base64) for item in page]
+    texts = [revisions, keys]
+    if heads is _WITH_LEASES:
+        texts.append([str(item.lease or "-") for item in page])
+    values = [item.value for item in page]
+    return table_with_values(printer, heads, texts, values, base64=base64)
+
+
+def table_with_values(
+    printer: Printer,
+    heads: Sequence[Column],
+    texts: table.Texts,
+    values: Sequence[bytes],
+    *,
+    base64: bool,
+) -> list[str]:
+    """Format a table whose last column has `values`. On a terminal, they are truncated to fit."""
+    if printer.terminal:
+        room = max(20, printer.columns - table.width_with_gaps(heads[:-1], texts))
+        ellipsis = printer.symbols.ellipsis
+        shown = [cut(_start_of(value, room, base64), room, ellipsis) for value in values]
+    else:
+        shown = [_shown(value, base64) for value in values]
+    return table.render_columns(heads, [*texts, shown], printer.paint)
 
 
 def _shown(data: Text, base64: bool) -> str:

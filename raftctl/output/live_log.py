@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sequence
 
-from raftctl.output.log_view import EntryLines
+from raftctl.output.log_view import EntryLines, EntryRow
 from raftctl.output.printer import Printer
 from raftd.reports import LogEntry
 
@@ -32,23 +32,25 @@ class LiveLog:
         if self._size != self._printer.size():
             self._size = self._printer.size()
             self._visible = deque(maxlen=self._rows())
-        self._lines.prepare(entries)
-        self._printer.text("".join(self._drawn(entry) for entry in entries))
+        rows = self._lines.prepare(entries)
+        self._printer.text("".join(self._drawn(row) for row in rows))
 
     def _rows(self) -> int:
         """Return the number of lines above the cursor that can be updated."""
         return max(0, self._size[1] - 1)
 
-    def _drawn(self, entry: LogEntry) -> str:
+    def _drawn(self, row: EntryRow) -> str:
+        entry = row.entry
         key = (entry.term, entry.index)
-        line = self._lines.line(entry)
-        for position, (other, shown) in enumerate(self._visible):
-            if other == key:
-                self._visible[position] = (key, line)
-                return "" if shown == line else _redrawn(line, len(self._visible) - position)
+        line = self._lines.line(row)
         # Terms and indexes grow together along a log, so a larger key is a new entry.
-        if key <= self._newest and entry.state not in _FINAL:
-            return ""
+        if key <= self._newest:
+            for position, (other, shown) in enumerate(self._visible):
+                if other == key:
+                    self._visible[position] = (key, line)
+                    return "" if shown == line else _redrawn(line, len(self._visible) - position)
+            if entry.state not in _FINAL:
+                return ""
         self._newest = max(self._newest, key)
         dates = self._lines.date(entry)
         self._visible.extend((None, date) for date in dates)

@@ -7,8 +7,9 @@ This leaves room for the entry's description. Otherwise each line contains all f
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
-from raftctl.output import table
+from raftctl.output import callers, table
 from raftctl.output.printer import Printer
 from raftctl.output.table import Cell, Column, Paint
 from raftd.ha.base import formats
@@ -24,6 +25,13 @@ _TITLES = ("INDEX", "TERM", "TIME", "STATE", "KIND", "WHO", "WHAT")
 _LONGEST_WHO = 20
 
 
+class EntryRow(NamedTuple):
+    """An entry, and the clean text of each of its columns."""
+
+    entry: LogEntry
+    texts: list[str]
+
+
 class EntryLines:
     """Formats entries as lines. Columns grow with their content, and never shrink."""
 
@@ -31,13 +39,24 @@ class EntryLines:
         self._printer = printer
         self._widths = [5, 4, 8, 7, 7, 10]
         self._date = ""
+        self._measure_output()
 
-    def prepare(self, entries: Sequence[LogEntry]) -> None:
-        """Widen the columns to fit these entries."""
-        for entry in entries:
-            for number, text in enumerate(self._texts(entry)[:-1]):
-                longest = _LONGEST_WHO if number == 5 else 40
-                self._widths[number] = max(self._widths[number], min(columns(text), longest))
+    def _measure_output(self) -> None:
+        terminal = self._printer.terminal
+        self._columns = self._printer.columns
+        self._marks = terminal and self._columns < _MARKS_BELOW
+        self._precise = terminal and self._columns >= _PRECISE_FROM
+
+    def prepare(self, entries: Sequence[LogEntry]) -> list[EntryRow]:
+        """Return the rows of these entries, and widen the columns to fit them."""
+        self._measure_output()
+        rows = [EntryRow(entry, self._texts(entry)) for entry in entries]
+        for number, width in enumerate(self._widths):
+            texts = {row.texts[number] for row in rows}
+            widest = max(map(columns, texts), default=0)
+            longest = _LONGEST_WHO if number == 5 else 40
+            self._widths[number] = max(width, min(widest, longest))
+        return rows
 
     def head(self) -> list[str]:
         """Return the header line, preceded by a legend if symbols show the state."""
@@ -52,44 +71,43 @@ class EntryLines:
 
     def date(self, entry: LogEntry) -> list[str]:
         """Return a date line if the date has changed and the entry's own line omits it."""
+        if not self._marks:
+            return []
         date, has_date, time = formats.moment(entry.time_ms).partition("T")
         date += f" ({'UTC' if time.endswith('Z') else time[8:]})"
-        if not self._marks or not has_date or date == self._date:
+        if not has_date or date == self._date:
             return []
         self._date = date
         return [self._printer.paint(date, "faint")]
 
-    def line(self, entry: LogEntry) -> str:
+    def line(self, row: EntryRow) -> str:
         """Format one entry. On a terminal, the line is truncated before the last column."""
         printer = self._printer
-        text = self._join(self._texts(entry))
+        text = self._join(row.texts)
         if printer.terminal:
-            text = cut(text, printer.columns - 1, printer.symbols.ellipsis)
-        state = entry.state
+            text = cut(text, self._columns - 1, printer.symbols.ellipsis)
+        if not printer.colours:
+            return text
+        state = row.entry.state
         if state == "truncated":
             return printer.paint(text, "struck")
         start = 0 if self._marks else sum(self._widths[:3]) + 3
         end = start + (1 if self._marks else len(clean(state)))
         return text[:start] + printer.paint(text[start:end], _STYLES.get(state, "")) + text[end:]
 
-    @property
-    def _marks(self) -> bool:
-        return self._printer.terminal and self._printer.columns < _MARKS_BELOW
-
     def _mark(self, state: str) -> str:
         return str(getattr(self._printer.symbols, state)) if state in _STATES else "-"
 
     def _texts(self, entry: LogEntry) -> list[str]:
-        precise = self._printer.terminal and self._printer.columns >= _PRECISE_FROM
         kind = clean(entry.kind)
-        time = formats.moment(entry.time_ms, precise=precise)
+        time = formats.moment(entry.time_ms, precise=self._precise)
         return [
             str(entry.index),
             str(entry.term),
             time.partition("T")[2][:8] or time if self._marks else time,
             self._mark(entry.state) if self._marks else clean(entry.state),
             _KINDS.get(kind, kind),
-            clean(formats.who(entry.uid, entry.node)),
+            callers.who(entry.uid, entry.node),
             clean(entry.what),
         ]
 

@@ -16,6 +16,7 @@ from raftd.ha.base.failure import Failure, ReaderGone
 
 _STYLES = {"good": "32", "bad": "1;31", "strong": "1", "faint": "2", "struck": "2;9"}
 _COLUMNS_ELSEWHERE = 80
+_JSON = json.JSONEncoder(separators=(",", ":"))
 UNLIMITED = sys.maxsize
 
 
@@ -87,8 +88,11 @@ class Printer:
         _guarded(write)
 
     def json(self, value: Mapping[str, Any]) -> None:
-        """Write one object on one line, in ASCII, so that nothing in it can control a terminal."""
-        self.text(json.dumps(value, separators=(",", ":")) + "\n")
+        self.json_lines([value])
+
+    def json_lines(self, values: Iterable[Mapping[str, Any]]) -> None:
+        """Write each object on one line, in ASCII, so that nothing in it can control a terminal."""
+        self.lines(map(_JSON.encode, values))
 
     def raw(self, data: bytes) -> None:
         def write() -> None:

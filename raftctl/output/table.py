@@ -28,6 +28,8 @@ class Cell(NamedTuple):
 
 
 Row = Sequence[Cell]
+Texts = Sequence[Sequence[str]]
+"""The texts of a table without its titles, as one sequence for each column."""
 
 
 def render(heads: Sequence[Column], rows: Sequence[Row], width: int, paint: Paint) -> list[str]:
@@ -35,15 +37,27 @@ def render(heads: Sequence[Column], rows: Sequence[Row], width: int, paint: Pain
     rows = [[Cell(clean(cell.text), cell.look) for cell in row] for row in rows]
     if width != UNLIMITED and not fits(heads, rows, width):
         return _records(heads, rows, paint)
-    # The last column can hold long values, which are slow to measure and need no padding.
-    padded = heads if heads[-1].right else heads[:-1]
-    widths = _widths(padded, rows)
-    titles = [Cell(head.title, "strong") for head in heads]
-    return [_line(heads, row, widths, paint) for row in (titles, *rows)]
+    texts = _texts(heads, rows)
+    painted = [[paint(*row[number]) for row in rows] for number in range(len(heads))]
+    return _lines(heads, texts, painted, paint)
+
+
+def render_columns(heads: Sequence[Column], texts: Texts, paint: Paint) -> list[str]:
+    """Return the lines of a table of any width, without styles. This is faster for long tables."""
+    texts = [list(map(clean, column)) for column in texts]
+    return _lines(heads, texts, texts, paint)
 
 
 def fits(heads: Sequence[Column], rows: Sequence[Row], width: int) -> bool:
-    return sum(_widths(heads, rows)) + len(_GAP) * (len(heads) - 1) <= width
+    return width_with_gaps(heads, _texts(heads, rows)) - len(_GAP) <= width
+
+
+def width_with_gaps(heads: Sequence[Column], texts: Texts) -> int:
+    """Return the width of these columns of clean text, including the gap after each."""
+    width = 0
+    for head, column in zip(heads, texts, strict=True):
+        width += max(map(columns, [head.title, *column])) + len(_GAP)
+    return width
 
 
 def fields(pairs: Sequence[tuple[str, Cell]], width: int, paint: Paint) -> list[str]:
@@ -79,24 +93,30 @@ def wrap(text: str, width: int) -> list[str]:
     return lines
 
 
-def _widths(heads: Sequence[Column], rows: Sequence[Row]) -> list[int]:
-    """Return the width of each column, which is that of its title or of its widest cell."""
-    widths = []
+def _texts(heads: Sequence[Column], rows: Sequence[Row]) -> Texts:
+    return [[row[number].text for row in rows] for number in range(len(heads))]
+
+
+def _lines(heads: Sequence[Column], texts: Texts, painted: Texts, paint: Paint) -> list[str]:
+    """Return the header and the rows. `painted` has the same texts with their styles."""
+    aligned = []
     for number, head in enumerate(heads):
-        texts = [head.title] + [row[number].text for row in rows]
-        widths.append(max(map(columns, texts)))
-    return widths
+        cells = [paint(head.title, "strong"), *painted[number]]
+        # The last column can hold long values, which are slow to measure and need no padding.
+        if head.right or number < len(heads) - 1:
+            widths = list(map(columns, [head.title, *texts[number]]))
+            cells = _padded(cells, widths, right=head.right)
+        aligned.append(cells)
+    return [_GAP.join(row).rstrip() for row in zip(*aligned, strict=True)]
 
 
-def _line(heads: Sequence[Column], row: Row, widths: Sequence[int], paint: Paint) -> str:
-    """Format a row. A cell for which `widths` has no entry is not padded."""
-    parts = []
-    for head, cell, width in zip(heads, row, widths, strict=False):
-        space = " " * (width - columns(cell.text))
-        text = paint(cell.text, cell.look)
-        parts.append(space + text if head.right else text + space)
-    parts += [paint(cell.text, cell.look) for cell in row[len(widths) :]]
-    return _GAP.join(parts).rstrip()
+def _padded(cells: Sequence[str], widths: Sequence[int], *, right: bool) -> list[str]:
+    """Pad the cells, which have these widths, to the width of the widest."""
+    widest = max(widths)
+    measured = zip(cells, widths, strict=True)
+    if right:
+        return [" " * (widest - width) + cell for cell, width in measured]
+    return [cell + " " * (widest - width) for cell, width in measured]
 
 
 def _records(heads: Sequence[Column], rows: Sequence[Row], paint: Paint) -> list[str]:

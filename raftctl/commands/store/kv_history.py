@@ -8,10 +8,10 @@ from typing import Any
 
 import click
 
-from raftctl.output import json_fields, table
+from raftctl.output import callers, json_fields, listing, table
 from raftctl.output.command_connection import CommandConnection
 from raftctl.output.printer import Printer
-from raftctl.output.table import Cell, Column
+from raftctl.output.table import Column
 from raftctl.parsing import arguments
 from raftctl.parsing.completion import complete_keys
 from raftctl.parsing.options import Command, pass_connection
@@ -20,7 +20,7 @@ from raftd.client.values import Compare, Event, Item, Put, Text, Txn
 from raftd.ha.base import formats
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.failure import Failure
-from raftd.ha.base.text import clean, columns, cut, readable
+from raftd.ha.base.text import clean, readable
 from raftd.ha.cluster import keys
 
 _DEFAULT_COUNT = 20
@@ -86,10 +86,12 @@ def history(
         else:
             lines = _table(connection.printer, events, values=not patch, base64=base64)
             connection.printer.lines(lines[:1] if not shown else ())
-            for event, item, line in zip(events, before, lines[1:], strict=True):
-                connection.printer.lines([line])
-                if patch:
+            if patch:
+                for event, item, line in zip(events, before, lines[1:], strict=True):
+                    connection.printer.lines([line])
                     connection.printer.lines(_differences(connection.printer, event, item))
+            else:
+                connection.printer.lines(lines[1:])
         shown += len(events)
     if not shown and not prefix and count != 0:
         raise Failure(f'no change of the key "{readable(name)}" is recorded', ExitCode.NOT_FOUND)
@@ -224,32 +226,17 @@ def _as_json(event: Event, before: Item | None, *, patch: bool, base64: bool) ->
 def _table(printer: Printer, events: Sequence[Event], *, values: bool, base64: bool) -> list[str]:
     """Return the header and one line for each event. On a terminal, values are truncated to fit."""
     show = calls.wire if base64 else readable
-    rows = [
-        [
-            str(event.revision),
-            formats.moment(event.time_ms) if event.time_ms else "-",
-            clean(formats.who(event.uid, event.node, event.client)),
-            _describe_change(event),
-            show(calls.as_bytes(event.key)),
-            show(event.value or b""),
-        ]
-        for event in events
+    texts = [
+        [str(event.revision) for event in events],
+        [formats.moment(event.time_ms) if event.time_ms else "-" for event in events],
+        [callers.who(event.uid, event.node, event.client) for event in events],
+        [_describe_change(event) for event in events],
+        [show(calls.as_bytes(event.key)) for event in events],
     ]
-    used = 0  # the width of all columns before the value, each with a gap of 2
-    for number, head in enumerate(_HEADS[:-1]):
-        column = [head.title] + [row[number] for row in rows]
-        used += max(map(columns, column)) + 2
-    room = max(20, printer.columns - used)
-    cells = []
-    for *texts, value in rows:
-        if values and printer.terminal:
-            texts.append(cut(value, room, printer.symbols.ellipsis))
-        elif values:
-            texts.append(value)
-        cells.append([Cell(text) for text in texts])
-    widest = used + max(columns(row[-1]) for row in rows)
-    heads = _HEADS if values else _HEADS[:-1]
-    return table.render(heads, cells, widest + 20, printer.paint)
+    if not values:
+        return table.render_columns(_HEADS[:-1], texts, printer.paint)
+    written = [event.value or b"" for event in events]
+    return listing.table_with_values(printer, _HEADS, texts, written, base64=base64)
 
 
 def _differences(printer: Printer, event: Event, before: Item | None) -> list[str]:

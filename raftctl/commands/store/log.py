@@ -152,8 +152,7 @@ class _JsonLines:
         self._printer = printer
 
     def show(self, entries: Sequence[LogEntry]) -> None:
-        for entry in entries:
-            self._printer.json(msgspec.structs.asdict(entry))
+        self._printer.json_lines(map(msgspec.structs.asdict, entries))
 
 
 class _Lines:
@@ -162,9 +161,11 @@ class _Lines:
         self._lines = lines
 
     def show(self, entries: Sequence[LogEntry]) -> None:
-        self._lines.prepare(entries)
-        for entry in entries:
-            self._printer.lines([*self._lines.date(entry), self._lines.line(entry)])
+        lines = []
+        for row in self._lines.prepare(entries):
+            lines += self._lines.date(row.entry)
+            lines.append(self._lines.line(row))
+        self._printer.lines(lines)
 
 
 class _UnderHead:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import pwd
 from typing import Any
 
 import pytest
@@ -11,6 +12,8 @@ from tests.raftctl.conftest import Golden, Raftctl
 from tests.support import canned
 from tests.support.canned import base64
 from tests.support.fake_daemon import Error, FakeDaemon
+
+_USER = pwd.struct_passwd(("a\x1bb", "", 0, 0, "", "", ""))
 
 
 @pytest.fixture(autouse=True)
@@ -34,6 +37,15 @@ def test_in_a_pipe_nothing_is_cut(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     words = "    1    6 2025-11-23T12:14:21Z applied     no-op   -            "
     assert shown[1] == words + "a new leader begins its term"
     assert shown[6].endswith(canned.short_log()[5]["what"])
+
+
+def test_each_user_is_looked_up_once(fake_node, raftctl, monkeypatch):
+    looked_up = []
+    monkeypatch.setattr(pwd, "getpwuid", lambda uid: looked_up.append(uid) or _USER)
+    entries = [canned.entry(index, uid=515150 + index % 2) for index in range(1, 7)]
+    fake_node.answers["ReadLog"] = {"entries": entries}
+    assert raftctl("log", "tail", "--from", "1").text.count(" a\\x1bb@node1 ") >= len(entries)
+    assert sorted(looked_up) == [515150, 515151]
 
 
 def test_numbers_of_ten_digits_keep_their_columns(daemon: FakeDaemon, raftctl: Raftctl) -> None:
