@@ -79,17 +79,17 @@ def history(
     limit = _DEFAULT_COUNT if count is None else count
     shown = 0
     for events in keys.event_pages(connection, name, prefix=prefix, limit=limit):
-        before = [_replaced(connection, event) if patch else None for event in events]
+        before = _previous_values(connection, events) if patch else [None] * len(events)
         if connection.json:
-            for event, item in zip(events, before, strict=True):
-                connection.printer.json(_as_json(event, item, patch=patch, base64=base64))
+            for event, old in zip(events, before, strict=True):
+                connection.printer.json(_as_json(event, old, base64=base64))
         else:
             lines = _table(connection.printer, events, values=not patch, base64=base64)
             connection.printer.lines(lines[:1] if not shown else ())
             if patch:
-                for event, item, line in zip(events, before, lines[1:], strict=True):
+                for event, old, line in zip(events, before, lines[1:], strict=True):
                     connection.printer.lines([line])
-                    connection.printer.lines(_differences(connection.printer, event, item))
+                    connection.printer.lines(_differences(connection.printer, event, old))
             else:
                 connection.printer.lines(lines[1:])
         shown += len(events)
@@ -184,16 +184,36 @@ def _find(connection: CommandConnection, key: Text, revision: int | None = None)
     return items[0] if items and items[0].key == calls.text(key) else None
 
 
-def _replaced(connection: CommandConnection, event: Event) -> Item | None:
-    """Return the item that `event` replaced, or None if there was none or it has been trimmed."""
-    if event.version == 1:
-        return None
+def _previous_values(connection: CommandConnection, events: Sequence[Event]) -> list[bytes | None]:
+    """Return the value that the key of each event had before the event's revision.
+
+    The value is None if there was none, or if it has been trimmed. The node is asked only for
+    values that `events` lack, because it must pass all newer versions of a key to find an old one.
+    """
+    values: list[bytes | None] = []
+    last_change: dict[str, Event] = {}
+    for event in reversed(events):
+        earlier = last_change.get(event.key)
+        if event.version == 1:
+            values.append(None)
+        elif earlier is not None and earlier.revision < event.revision:
+            values.append(earlier.value)
+        else:
+            values.append(_value_at(connection, event.key, event.revision - 1))
+        last_change[event.key] = event
+    values.reverse()
+    return values
+
+
+def _value_at(connection: CommandConnection, key: Text, revision: int) -> bytes | None:
+    """Return the value as of `revision`, or None if there was none or it has been trimmed."""
     try:
-        return _find(connection, event.key, event.revision - 1)
+        item = _find(connection, key, revision)
     except Failure as failure:
         if failure.code is ExitCode.NOT_FOUND:  # the earlier history has been trimmed
             return None
         raise
+    return None if item is None else item.value
 
 
 def _change(event: Event) -> str:
@@ -208,7 +228,7 @@ def _describe_change(event: Event) -> str:
     return _change(event)
 
 
-def _as_json(event: Event, before: Item | None, *, patch: bool, base64: bool) -> dict[str, Any]:
+def _as_json(event: Event, before: bytes | None, *, base64: bool) -> dict[str, Any]:
     value = event.value
     found: dict[str, Any] = {
         **json_fields.fields("key", calls.as_bytes(event.key), base64=base64),
@@ -218,8 +238,8 @@ def _as_json(event: Event, before: Item | None, *, patch: bool, base64: bool) ->
     for name in ("revision", "created", "version", "lease", "uid", "client", "node", "time_ms"):
         if getattr(event, name) is not None:
             found[name] = getattr(event, name)
-    if patch and before is not None:
-        found |= json_fields.fields("before", before.value, base64=base64)
+    if before is not None:
+        found |= json_fields.fields("before", before, base64=base64)
     return found
 
 
@@ -239,11 +259,11 @@ def _table(printer: Printer, events: Sequence[Event], *, values: bool, base64: b
     return listing.table_with_values(printer, _HEADS, texts, written, base64=base64)
 
 
-def _differences(printer: Printer, event: Event, before: Item | None) -> list[str]:
+def _differences(printer: Printer, event: Event, before: bytes | None) -> list[str]:
     """Return the change of the value as the lines of a unified diff."""
     if before is None and event.version != 1:
         return ["  (the previous value is no longer available)"]
-    old = b"" if before is None else before.value
+    old = before or b""
     new = event.value or b""
     try:
         lines = list(

@@ -67,7 +67,19 @@ def test_patch_shows_the_differences_between_versions(
     daemon: FakeDaemon, raftctl: Raftctl, golden: Golden
 ) -> None:
     golden.check("kv_history_patch", raftctl("kv", "history", "-p", "app/mode").text, columns=110)
-    assert [asked["revision"] for asked in daemon.asked("Range")] == [14, 11, 6]
+    assert daemon.asked("Range") == []
+
+
+def test_patch_asks_only_for_the_values_that_the_page_lacks(
+    daemon: FakeDaemon, raftctl: Raftctl
+) -> None:
+    other = event(13, b"other", 1, key=base64(b"app/other"))
+    twice = [event(12, b"second", 4), event(12, b"first", 3)]
+    daemon.answers["History"]["events"] = [event(15, None, 0), other, *twice, EVENTS[2]]
+    lines = raftctl("kv", "history", "app/", "-p", "-o", "json").text.splitlines()
+    before = [json.loads(line).get("before") for line in lines]
+    assert before == ["second", None, VALUES[7].decode(), VALUES[7].decode(), VALUES[3].decode()]
+    assert [asked["revision"] for asked in daemon.asked("Range")] == [6, 11]
 
 
 def test_patch_reports_binary_and_trimmed_values(daemon: FakeDaemon, raftctl: Raftctl) -> None:
