@@ -75,6 +75,7 @@ class Host:
         self.ended_at = None
         self.is_subreaper = self._is_inheritable = False
         self.on_sigchld = None
+        self._calls = 0
         self._patch(monkeypatch)
 
     def _patch(self, monkeypatch):
@@ -91,10 +92,10 @@ class Host:
             lock_child: {
                 "os": fake_os,
                 "fcntl": SimpleNamespace(**vars(fcntl) | {"flock": self._flock}),
-                "time": SimpleNamespace(monotonic=lambda: self.now, sleep=self.sleep),
+                "time": SimpleNamespace(monotonic=self._clock, sleep=self.sleep),
                 "threading": SimpleNamespace(Event=lambda: Event(self), Thread=self._thread),
                 "_thread": SimpleNamespace(start_new_thread=self._start_spare_thread),
-                "boot_time": lambda: self.now,
+                "boot_time": self._clock,
                 "lock_memory": lambda: setattr(self, "has_locked_memory", True),
                 "names_in": self._names_in,
                 "text_of": lambda path: LOCKED if self._owner(path).has_lock else "pos:\t0\n",
@@ -137,6 +138,7 @@ class Host:
 
     def _step(self):
         """End one process, or run one thread, or let time pass."""
+        self._calls = 0
         alive = {pid: process for pid, process in self.by_pid.items() if process.is_alive}
         for pid, process in alive.items():
             if process.exits_at <= self.now:
@@ -155,6 +157,15 @@ class Host:
     def sleep(self, seconds, is_ready=bool):
         (current,) = (thread for thread in self.processes if thread.is_current)
         current.sleep(seconds, is_ready)
+
+    def _count_call(self):
+        """Fail a loop without a pause, in which virtual time would never advance."""
+        self._calls += 1
+        assert self._calls < 1000, "raftctl does not pause"
+
+    def _clock(self):
+        self._count_call()
+        return self.now
 
     def _thread(self, target, args, daemon):
         assert daemon, "raftctl must be able to exit after an interrupt"
@@ -221,6 +232,7 @@ class Host:
         return before
 
     def _children_of(self, parent):
+        self._count_call()
         return {pid for pid, process in self.by_pid.items() if process.parent == parent}
 
     def _with_descendants(self, pids):
