@@ -315,6 +315,8 @@ def test_a_trial_node_can_restore_only_a_single_node(etc: Path, tmp_path: Path) 
         refused = restore(file, *options)
         assert (refused.exit_code, "run `raftd init` first" in refused.stderr) == (64, True)
     single = save(etc, {"node1": "tcp://192.0.2.1:7001"})
+    refused = restore(single, "--members", "node1=tls+tcp://192.0.2.1:1")
+    assert (refused.exit_code, "run `raftd init` first" in refused.stderr) == (64, True)
     assert restore(single).exit_code == 0
     assert trial.exists()
 
