@@ -117,6 +117,9 @@ async def test_the_algorithm_is_called_at_its_latest_deadline():
         await trio.sleep_until(60)
         assert node.names.count("timed_out") == 1
         assert node.loop.is_late
+        node.act(deadline=61)
+        await trio.sleep_until(62)
+        assert "timed_out" in node.names
 
 
 @pytest.mark.parametrize(

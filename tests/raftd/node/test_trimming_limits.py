@@ -17,6 +17,7 @@ NOW_S = 1_000_000
 MAX_AGE_S = 1000
 NOT_RECENT_S = RECENT_MS // 1000 + 1
 PART = 10_000
+NOTHING = Extent(0, 0, 0, 0, 0, 0)
 
 
 class Leader:
@@ -60,10 +61,10 @@ class Leader:
         self.reads += 1
         wanted = decode_query(query)
         if isinstance(wanted, Latest):
-            return encode(Trimmed(self.trimmed_to))
+            return encode(Trimmed(self.trimmed_to) if self.trimmed_to else NOTHING)
         after = max(wanted.after, self.trimmed_to)
         later = [extent for extent in self.history if extent.last > after]
-        return encode(later[0] if later else Extent(0, 0, 0, 0, 0, 0))
+        return encode(later[0] if later else NOTHING)
 
     async def propose(self, command, *, uid, timeout):
         await trio.lowlevel.checkpoint()
@@ -141,6 +142,19 @@ async def test_the_newest_part_is_spared_until_it_has_stopped_growing(leader):
     assert await leader.trimmed_after(GRACE_S - 1) == 0
     leader.last_applied += 1
     assert await leader.trimmed_after(3) == 2
+
+
+@pytest.mark.parametrize(
+    ("is_short", "freed", "grows"), [(False, PART, True), (True, 100, True), (True, PART, False)]
+)
+async def test_the_last_part_grows_unless_its_space_is_needed(leader, is_short, freed, grows):
+    leader.space.is_short = is_short
+    leader.write(freed=freed)
+    await trio.sleep(POLL_INTERVAL)
+    leader.last_applied = 2
+    leader.history[0] = replace(leader.history[0], last=2, count=2)
+    await trio.sleep(POLL_INTERVAL)
+    assert len(leader.trimming._parts) == (1 if grows else 2)
 
 
 async def test_only_the_leader_trims_and_it_retries_a_failed_command(leader):

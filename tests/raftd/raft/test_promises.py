@@ -1,6 +1,7 @@
 """Rules for promises that no story of the simulation reaches."""
 
 from raftd.raft import promises
+from raftd.raft.progress import Mode
 from raftd.raft.state import Role
 from tests.raftd.raft.lone import in_role
 
@@ -22,3 +23,22 @@ def test_a_leader_promises_nothing_to_a_non_member():
     raft = network["n1"].running
     assert raft.promise("n2", 1)
     assert not raft.promise("stranger", 1)
+
+
+def test_only_a_voter_that_keeps_up_can_expect_a_promise():
+    state = in_role(Role.LEADER)["n1"].state
+    progress = state.progress["n2"]
+    progress.mode = Mode.REPLICATE
+    progress.paused = False
+    assert promises.expect(state, "n2")
+    assert (progress.awaited, state.pacing.for_entries) == (state.log.last_index, ("n2",))
+    assert not promises.expect(state, "stranger")
+    for mode, paused, commit_index in (
+        (Mode.PROBE, False, 1),
+        (Mode.REPLICATE, True, 1),
+        (Mode.REPLICATE, False, 1_000_000),
+    ):
+        progress.mode = mode
+        progress.paused = paused
+        state.commit_index = commit_index
+        assert not promises.expect(state, "n2")
