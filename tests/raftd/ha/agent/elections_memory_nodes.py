@@ -54,6 +54,10 @@ class MemoryNodes:
         """Likewise, but the call fails only when its timeout is over."""
         self.standby = None
         """The member that confirms that it could take the set over."""
+        self.handovers = []
+        """The reason of each lease that the agent has revoked through another member."""
+        self.confirms_locks = True
+        """False stands for a node that cannot write, and therefore reports no token."""
         self.expires_leases = True
         """False stands for a cluster without a quorum, in which no lease expires."""
         self.until = {}
@@ -135,6 +139,7 @@ class MemoryNodes:
             case "FindStandby":
                 return {"node": self.standby}
             case "HandOver":
+                self.handovers.append(asked["reason"])
                 self._end(asked["lease"])
                 return {"result": "yes"}
             case "Revoke":
@@ -209,10 +214,10 @@ class MemoryNodes:
                 continue
             until_ms = math.floor(self.until[lease] * 1000)
             reply = {"lease": lease, "ttl_ms": session.ttl_ms, "until_ms": until_ms, "direct": True}
-            if leases[0] == lease:
-                reply["token"] = self.store.item(session.key).created
-            else:
+            if leases[0] != lease:
                 reply["waiting"] = leases.index(lease)
+            elif self.confirms_locks:
+                reply["token"] = self.store.item(session.key).created
             if reply != session.last_reply:
                 session.last_reply = reply
                 session.stream.reply(reply, continues=True)

@@ -66,6 +66,9 @@ def test_a_reload_waits_for_its_turn_the_disk_the_node_and_the_notify_command(ne
     assert agent.state is State.REPLACED
     assert sum(line.startswith("reloading") for line in host.said) == 1
     assert "failed for start" in host.agent.notifications.failure
+    host.reload_elect()
+    world.run(0.6)
+    assert host.agent.notifications.failure == ""
 
 
 def test_a_standby_keeps_its_place_in_a_reload_unless_its_ttl_has_changed(new_standby):
@@ -218,11 +221,16 @@ def test_a_stop_that_a_crash_has_interrupted_is_finished(new_holder):
     assert (world.nodes.order(), host.files.load_lease()) == (["node2"], None)
 
 
-def test_a_rebooted_host_releases_its_old_claim_as_a_standby(new_holder):
+def test_a_rebooted_host_releases_its_old_claim_even_if_it_cannot_join(new_holder):
     host = new_holder(disk=True)
     world = host.world
     host.power_off()
     world.nodes.revoke_first()
+    world.nodes.failing = {"Session", "Txn"}
+    host.boot()
+    world.run_until(lambda: world.nodes.handovers, 6)
+    host.power_off()
+    world.nodes.failing = set()
     host.boot()
     world.run(0.5)
     assert (world.record().claim.in_use, world.nodes.order()) == ((), ["node2", "node1"])

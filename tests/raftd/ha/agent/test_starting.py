@@ -59,7 +59,11 @@ def test_the_locks_the_claim_the_fence_and_the_guard_precede_the_start(new_host)
     assert (running.hazards, running.start_age_ms) == ((MOUNT,), 1)
 
     world.actions.clear()
+    host.has_outside_mount = True
+    host.has_program = False
     world.run(6)
+    running = report(world, "node1")
+    assert (running.outside_mounts, len(running.obstacles)) == (("/mnt/copy",), 1)
     assert not world.has_done(PUT_CLAIM)
     assert not world.has_done(f"put {keys.UNITS}")
     assert host.files.fence == host.until > world.now + FENCED.ttl_s - 3

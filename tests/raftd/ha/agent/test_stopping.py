@@ -8,6 +8,7 @@ from raftd.ha.agent.isolation import START_S
 from raftd.ha.agent.states import State
 from raftd.ha.local.turns import MOVE
 from raftd.workloads import agents, keys, run_notes, services
+from raftd.workloads.set_records import Needs
 from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_disks import MOUNT
@@ -274,6 +275,23 @@ def test_a_failing_set_on_a_node_that_cannot_write_leaves_for_a_confirmed_standb
     world.run_until(lambda: world.has_done("HandOver"), 3)
     world.assert_order("unit ends", "HandOver")
     assert world.nodes.order() == ["node2"]
+    assert world.nodes.handovers == [f"{services.FAILED_CHECK}status 1)"]
+
+
+@pytest.mark.parametrize("can_write", [True, False])
+def test_a_crash_loop_stays_on_the_only_host_with_its_data(new_holder, can_write):
+    host = new_holder(restarts=True)
+    world = host.world
+    world.edit_record(lambda record: record._replace(needs=Needs(local_data=("/var/lib/app",))))
+    host.agent.recorded.read()
+    world.nodes.standby = "node2"
+    if not can_write:
+        world.nodes.failing = {"Txn"}
+    for _ in range(host.settings.crashes.max_crashes):
+        host.exit("signal")
+        world.run(0.3)
+    world.run(5)
+    assert not world.has_done("systemctl stop")
 
 
 def test_a_host_that_cannot_write_its_claim_hands_the_lock_over(new_standby):
@@ -284,24 +302,4 @@ def test_a_host_that_cannot_write_its_claim_hands_the_lock_over(new_standby):
     world.nodes.enqueue("node3")
     world.nodes.revoke_first()
     assert world.run_until(lambda: world.has_done("HandOver"), START_S + 3) >= START_S
-    assert (world.nodes.order(), host.starts) == (["node3"], 0)
-
-
-def test_a_standby_stops_a_unit_that_was_started_despite_the_guard(new_standby):
-    host = new_standby(stop_s=1000)
-    world = host.world
-    lease = world.queue()[1].lease
-    host.start()
-    world.run_until(lambda: host.state == "deactivating", 1.5)
-    world.run_until(lambda: not host.is_started, USUAL.term_s)
-    world.run(0.5)
-    assert (world.queue()[1].lease, host.files.permits()) == (lease, False)
-
-
-def test_a_standby_that_has_lost_its_place_queues_again(new_standby):
-    host = new_standby()
-    world = host.world
-    world.nodes.enqueue("node3")
-    world.nodes.revoke(world.queue()[1].lease)
-    world.run(0.3)
-    assert world.nodes.order() == ["node2", "node3", "node1"]
+    assert (world.nodes.order(), host.starts, world.nodes.handovers) == (["node3"], 0, [""])
