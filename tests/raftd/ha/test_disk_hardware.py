@@ -7,10 +7,12 @@ from types import SimpleNamespace
 
 import pytest
 
+from raftd.ha.base.failure import refuse
 from raftd.ha.disk import copy as copies
 from raftd.ha.disk import drbd
 from raftd.ha.disk.device_names import stable_name
 from raftd.ha.disk.main import main
+from raftd.ha.disk.monitor import Monitor
 from raftd.ha.disk.replica import Replica
 from raftd.ha.disk.store import Store
 from raftd.workloads import disk_rules as rules
@@ -73,6 +75,18 @@ def test_a_hanging_copy_is_neither_made_the_only_one_nor_detached(host):
     run()
     assert host.ran("detach")
     assert main(["fence-peer", "shop"]) == 4
+
+
+def test_a_hanging_device_is_left_alone_even_if_its_resync_cannot_be_examined(host, monkeypatch):
+    host.arrange(FROZEN, PEER)
+    host.show(FROZEN, "lo:1")
+    show_device(host, in_flight=1)
+    host.has_quorum = False
+    (run := daemon_of(host))(2, 10)
+    host.has_quorum = True
+    monkeypatch.setattr(Monitor, "guard_resync", lambda *_: refuse("no space"))
+    run()
+    assert not host.ran("detach")
 
 
 def test_a_failed_resync_is_repeated_only_when_the_device_is_readable(host):

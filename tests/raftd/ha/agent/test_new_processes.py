@@ -189,6 +189,16 @@ def test_a_set_that_runs_without_an_agent_is_stopped_unless_it_gets_the_lock(new
     assert not world.has_done("open guard")
 
 
+def test_a_new_process_confirms_a_stop_request_only_after_it_has_stopped_the_set(new_holder):
+    host = new_holder()
+    world = host.world
+    world.nodes.revoke(world.queue()[1].lease)
+    host.kill_elect()
+    world.put(f"{keys.STOPS}{UNIT}", "{}")
+    world.run(1.5)
+    world.assert_order("unit ends", f"put {keys.STOPS}")
+
+
 def test_a_refused_set_is_stopped_before_the_agent_exits(new_host):
     host = new_host(file_state="enabled", stop_s=USUAL.ttl_s / 2)
     host.start()

@@ -224,6 +224,12 @@ def test_a_reload_passes_the_extended_deadline_and_the_token_on(host):
     assert successor.is_fenced
 
 
+def test_an_agent_without_a_lease_can_reload(host):
+    tenure = host.new_process()
+    tenure.inherit_token(5)
+    assert (tenure.prepare_successor(), tenure.token) == (True, 0)
+
+
 @pytest.mark.parametrize("obstacle", ["no quorum", "lost", "old"])
 def test_a_reload_is_postponed_unless_the_lease_outlasts_it(host, obstacle):
     tenure = host.holder()
