@@ -80,3 +80,12 @@ def test_the_hash_of_a_state_does_not_depend_on_the_steps(
     assert context_of(machine) == context_of(single)
     assert context_of(machine).hash
     single.close()
+
+
+def test_a_command_of_the_first_release_is_valid_only_at_its_feature_levels():
+    put = commands.encode((1, b"key", b"value"))
+    old = entry(2, EntryType.COMMAND, commands.encode((1000, "node1", put)))
+    expected = Committed(2, 1, 0, put, 1000, "node1", features.CHECKS, is_first_release=True)
+    assert committed(old, features.CHECKS) == expected
+    with pytest.raises(features.NotSupported):
+        committed(old, features.RELEASE_0_2)
