@@ -161,6 +161,8 @@ async def test_an_unlocked_file_ends_its_session_unless_the_daemon_stops(host, a
     await trio.sleep(2 * FILE_INTERVAL)
     assert await exists(host, session.id) == is_stopping
     assert (session.id in api.leases.files) == is_stopping
+    # The renewals must end too, so that the lease expires if the revocation fails.
+    assert (session.id in api.leases._renewer.sessions) == is_stopping
     assert host.node.renewals.announce.called == is_stopping
     api.leases.files.remove(session.id)
 
