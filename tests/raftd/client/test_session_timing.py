@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from raftd.client import NoDaemon, NoQuorum, Refused, SessionLost, TimedOut, deadline, leases, locks
+from raftd.client.errors import ProtocolViolation
 from raftd.client.leases import AsyncLease, AsyncSession
 from raftd.client.locks import AsyncLock
 from raftd.client.values import LeaseState
@@ -92,7 +93,9 @@ async def test_the_limits_of_the_ttl_and_the_reserve_are_accepted(node, ttl, res
     assert asked(node, "Session") == [{"ttl_ms": ttl * 1000, "reserve_ms": reserve * 1000}]
 
 
-@pytest.mark.parametrize("failure, kind", [(REFUSED, Refused), (Stream([]), TimedOut)])
+@pytest.mark.parametrize(
+    "failure, kind", [(REFUSED, Refused), (Stream([]), TimedOut), (Stream([{}]), ProtocolViolation)]
+)
 async def test_opening_is_retried_after_a_disconnect_and_leaves_no_connection(node, failure, kind):
     with pytest.raises(kind):
         await session_of(node, Stream([], ends=True), failure)
