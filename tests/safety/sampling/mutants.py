@@ -77,8 +77,10 @@ def _nodes(node: ast.AST) -> Iterator[ast.AST]:
     if isinstance(node, ast.Assert | ast.JoinedStr | ast.arguments) or _only_logs(node):
         return
     yield node
+    decorators = getattr(node, "decorator_list", ())  # they have run before a mutant is injected
     for child in ast.iter_child_nodes(node):
-        yield from _nodes(child)
+        if child not in decorators:
+            yield from _nodes(child)
 
 
 def _only_logs(node: ast.AST) -> bool:
