@@ -32,9 +32,8 @@ def show(
     heads: Sequence[Column] = ()
     for page in pages:
         if connection.json:
-            printer.json_lines(
-                json_fields.item_json(item, base64=base64, keys_only=keys_only) for item in page
-            )
+            for item in page:
+                printer.json(json_fields.item_json(item, base64=base64, keys_only=keys_only))
         elif keys_only:
             printer.lines(_shown(item.key, base64) for item in page)
         else:

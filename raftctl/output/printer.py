@@ -16,7 +16,6 @@ from raftd.ha.base.failure import Failure, ReaderGone
 
 _STYLES = {"good": "32", "bad": "1;31", "strong": "1", "faint": "2", "struck": "2;9"}
 _COLUMNS_ELSEWHERE = 80
-_JSON = json.JSONEncoder(separators=(",", ":"))
 UNLIMITED = sys.maxsize
 
 
@@ -88,11 +87,8 @@ class Printer:
         _guarded(write)
 
     def json(self, value: Mapping[str, Any]) -> None:
-        self.json_lines([value])
-
-    def json_lines(self, values: Iterable[Mapping[str, Any]]) -> None:
-        """Write each object on one line, in ASCII, so that nothing in it can control a terminal."""
-        self.lines(map(_JSON.encode, values))
+        """Write one object on one line, in ASCII, so that nothing in it can control a terminal."""
+        self.text(json.dumps(value, separators=(",", ":")) + "\n")
 
     def raw(self, data: bytes) -> None:
         def write() -> None:

@@ -152,7 +152,8 @@ class _JsonLines:
         self._printer = printer
 
     def show(self, entries: Sequence[LogEntry]) -> None:
-        self._printer.json_lines(map(msgspec.structs.asdict, entries))
+        for entry in entries:
+            self._printer.json(msgspec.structs.asdict(entry))
 
 
 class _Lines:
