@@ -288,3 +288,18 @@ def test_only_a_state_in_the_old_format_outlives_the_mark_of_a_migration(
     migrate(directory)
     assert found == [state_format]
     assert keys_after_start(directory) == expected["keys"]
+
+
+def test_the_archive_of_skipped_commands_includes_the_snapshot(tmp_path):
+    """No fixture has both, so this repeats a migration after it has taken its snapshot."""
+    unpack(f"{V0_1_0B}-skipped", tmp_path)
+    directory = tmp_path / "node1"
+    unmarked = (directory / "node-id").read_bytes()
+    migrate(directory)
+    shutil.rmtree(directory / KEPT)
+    (directory / "node-id").write_bytes(unmarked)
+    migrate(directory)
+    snapshot_files = list((directory / "snapshots").iterdir())
+    assert len(snapshot_files) == 2
+    for file in snapshot_files:
+        assert (directory / KEPT / "snapshots" / file.name).read_bytes() == file.read_bytes()

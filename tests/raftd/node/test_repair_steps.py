@@ -16,7 +16,9 @@ from tests.raftd.scheduler.virtual import VirtualScheduler
 
 
 def fault(name):
-    return SimpleNamespace(file=Path(name), is_in_snapshot=name.endswith(".snap"))
+    return SimpleNamespace(
+        file=Path(name), is_in_snapshot=name.endswith(".snap"), is_in_small_file="." not in name
+    )
 
 
 SEGMENT, SNAPSHOT = fault("1.wal"), fault("5.snap")
@@ -36,6 +38,7 @@ class Node(Steps):
             retire_segments=self.function("retire", 8),
             set_aside=self.function("name", aside),
             replaceable_files=list,
+            rewrite_small_files=self.function("rewrite"),
         )
         machine = SimpleNamespace(find_corruption=self.function("verify"))
         given = core(scheduler, disk=self.disk, machine=machine)
@@ -106,3 +109,11 @@ async def test_files_that_are_no_longer_in_use_need_no_repair(node):
     node.health.doubt_state([])
     await node.repair.replace(gone)
     assert node.names == STEPS[:3]
+
+
+async def test_only_small_files_are_written_again_and_a_full_disk_fails_the_repair(node):
+    await node.repair.rewrite_small_files([SEGMENT, SNAPSHOT])
+    node.errors["rewrite"] = [DiskFull("write", Path("/nonexistent/peers"), ENOSPC)]
+    with pytest.raises(NotRepaired):
+        await node.repair.rewrite_small_files([SEGMENT, fault("peers")])
+    assert node.calls == [("rewrite", {Path("peers")})]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 
 import pytest
@@ -198,3 +199,14 @@ def test_a_repeated_request_from_before_the_snapshot_truncates_nothing() -> None
         assert isinstance(message, AppendEntriesResponse)
         assert (message.success, message.match_index) == (True, match)
     assert network["n1"].state.log.term_runs == ((4, 2), (5, 3))
+
+
+def test_a_chunk_counts_as_contact_with_the_leader() -> None:
+    """Otherwise a follower would support a rival for as long as it receives a snapshot."""
+    network = in_role(Role.FOLLOWER)
+    state = network["n1"].state
+    for offset in (0, 1):
+        state.last_leader_contact = state.election_deadline = -math.inf
+        answer(network, rpcs.snapshot(9, [1, 1], MEMBERS, offset=offset, size=1))
+        assert state.election_deadline > state.last_leader_contact > -math.inf
+        assert not answer(network, rpcs.vote(10, 5, 9, pre_vote=True), "n3").vote_granted

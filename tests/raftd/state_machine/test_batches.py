@@ -14,6 +14,7 @@ from raftd.state_machine import batches, database, pace, sqlite
 from raftd.state_machine.errors import StateError
 from raftd.state_machine.kv import commands as kv
 from raftd.state_machine.kv import queries
+from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.state_machine.replay import apply_entries
 from raftd.state_machine.sqlite import SqliteState
 from raftd.state_machine.state_machine import ID_BYTES, Command, encode_command
@@ -153,3 +154,19 @@ def test_closing_commits_the_waiting_entries(tmp_path):
             put(state)
         assert state.wants_flush
     assert committed(tmp_path) == 3
+
+
+def test_a_repetition_that_fails_halfway_leaves_none_of_its_entries(state, monkeypatch):
+    with limited(resource.RLIMIT_FSIZE, 1), pytest.raises(StateError):
+        state.flush()
+    apply = KeyValueTables.apply
+
+    def fail_at_the_last_entry(tables, cursor, applied):
+        if applied.index == 5:
+            raise MemoryError
+        return apply(tables, cursor, applied)
+
+    with monkeypatch.context() as patch, pytest.raises(MemoryError):
+        patch.setattr(KeyValueTables, "apply", fail_at_the_last_entry)
+        state.flush()
+    assert value(state.read_now) == 5

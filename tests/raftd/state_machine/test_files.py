@@ -11,6 +11,7 @@ import threading
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -497,3 +498,25 @@ def test_other_users_cannot_open_and_lock_the_files(tmp_path: Path) -> None:
     tmp_path.chmod(0o755)
     SqliteState(tmp_path).close()
     assert tmp_path.stat().st_mode & 0o777 == 0o700
+
+
+@pytest.mark.parametrize("name", ["kv.db", "kv.db-wal"])
+def test_a_state_whose_file_was_deleted_opens_no_new_connection(tmp_path, name):
+    with closing(SqliteState(tmp_path)) as store:
+        fill(store, 3)
+        (tmp_path / name).unlink()
+        for use in (store.size, store.reader, lambda: store.checkpoint(alone=True)):
+            with pytest.raises(OSError, match="deleted or replaced"):
+                use()
+        assert not (tmp_path / name).exists()
+
+
+def test_a_quick_read_of_a_corrupt_page_discards_the_state(tmp_path, monkeypatch):
+    error = sqlite3.DatabaseError("database disk image is malformed")
+    error.sqlite_errorcode = sqlite3.SQLITE_CORRUPT
+    error.sqlite_errorname = "SQLITE_CORRUPT"
+    with closing(SqliteState(tmp_path)) as store:
+        monkeypatch.setattr(KeyValueTables, "query", Mock(side_effect=error))
+        with pytest.raises(StateLost):
+            store.read_now(commands.encode(Get(b"k")))
+    assert not (tmp_path / "kv.db").exists()

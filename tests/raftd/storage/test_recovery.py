@@ -369,3 +369,36 @@ def test_a_start_makes_a_restart_segment_durable_before_it_deletes_the_old_log()
     (killed,) = kills
     killed.before_change = cut_the_power
     assert open_disk(killed).first_index == 51
+
+
+def with_torn_write(torn: str, *later: list[Entry]) -> SimulatedFiles:
+    """Return entries 1 to 3, half of a "seal" or "frame", and a segment for each of `later`."""
+    files = node_with(entries(1, 3))
+    [first] = segments(files)
+    content = files.seen[first].content
+    header = form.decode_header(bytes(content[:SECTOR]))
+    position = SECTOR + form.frame_size(sum(len(each.record) for each in entries(1, 3)))
+    whole = form.encode_seal(header.salt, position, 4)
+    if torn == "frame":
+        whole = form.encode_frame(header.salt, position, 4, [entry(4).record])
+    content[position : position + len(whole) // 2] = whole[: len(whole) // 2]
+    for sequence, saved in enumerate(later, 2):
+        following = Header(CLUSTER, sequence, 4, header.size, header.salt)
+        frames = [saved] if saved else []
+        leave_newest(files, raw_segment(following, *frames), sequence)
+    return files
+
+
+def test_a_torn_seal_before_an_empty_segment_is_removed() -> None:
+    files = with_torn_write("seal", [])
+    disk = open_disk(files)
+    assert (disk.last_index, len(segments(files))) == (3, 1)
+    disk.save(None, entries(4, 4))
+    assert open_disk(files.killed()).last_index == 4
+
+
+@pytest.mark.parametrize(
+    ("torn", "later"), [("frame", [[]]), ("seal", [entries(4, 4)]), ("seal", [[], []])]
+)
+def test_any_other_torn_write_before_another_segment_is_corruption(torn, later) -> None:
+    refused(with_torn_write(torn, *later), "a write is incomplete, but more segments follow")

@@ -7,6 +7,7 @@ import threading
 from contextlib import closing
 from random import Random
 
+import msgspec
 import pytest
 
 from raftd.raft.persistent import HardState
@@ -369,3 +370,56 @@ def test_a_corrupt_small_file_is_written_again_from_memory(name) -> None:
     assert again.recovered.hard_state == HardState(2, "b")
     assert (again.standing, again.known_peers) == (disk.standing, disk.known_peers)
     assert again.identity.node_id == disk.identity.node_id
+
+
+def test_intact_small_files_are_not_written_again() -> None:
+    """On a full disk, their failure would prevent the repair of the hard state."""
+    files, disk = specimen()
+    files.flip(disk.path / "hard-state", 20, 0)
+    files.capacity = 0
+    disk.rewrite_small_files({disk.path / "hard-state"})
+    assert verify(disk) == []
+
+
+def test_the_metadata_of_another_snapshot_or_another_kind_of_document_is_damage() -> None:
+    files, disk = specimen()
+    older = files.seen[disk.snapshot_file.with_suffix(".meta")].content
+    take_snapshot(disk, 4)
+    path = disk.snapshot_file.with_suffix(".meta")
+    for content in (older, files.seen[disk.path / "peers"].content):
+        files.seen[path].content[:] = content
+        assert [damage.file for damage in verify(disk)] == [path]
+
+
+def test_a_saved_frame_that_has_become_zeros_is_damage() -> None:
+    """A start would take it for the end of the log, and lose acknowledged entries."""
+    files, disk = specimen()
+    active = disk._wal.segments_in_use()[-1]
+    start = active.used
+    disk.save(None, entries(20, 20, 2, 10))
+    files.seen[active.path].content[start : active.used] = bytes(active.used - start)
+    assert [damage.file for damage in verify(disk)] == [active.path]
+
+
+def test_a_corrupt_record_in_a_frame_with_a_valid_checksum_is_damage() -> None:
+    """The record was corrupted in memory, before it was saved."""
+    _, disk = specimen()
+    (last,) = entries(20, 20, 2, 10)
+    disk.save(None, [msgspec.structs.replace(last, record=last.record[:-1] + b"?")])
+    assert [damage.file for damage in verify(disk)] == [disk._wal.segments_in_use()[-1].path]
+
+
+@pytest.mark.parametrize("name", [".seg", ".snap", ".meta", "hard-state", "node-id", "peers"])
+def test_a_lack_of_memory_while_one_file_is_read_is_not_damage(name) -> None:
+    files, disk = specimen()
+    pread = files.pread
+
+    def fail_for_one_file(handle, size, offset):
+        path, _ = files.handles[handle]
+        if path.name.endswith(name):
+            raise OSError(errno.ENOMEM, "the read has failed")
+        return pread(handle, size, offset)
+
+    files.pread = fail_for_one_file
+    with pytest.raises(OSError, match="the read has failed"):
+        verify(disk)
