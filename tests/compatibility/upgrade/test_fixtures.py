@@ -5,6 +5,7 @@ import itertools
 import os
 import shutil
 from contextlib import closing
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -16,7 +17,7 @@ from raftd.daemon.reserve import Reserve
 from raftd.errors import NoSuchState
 from raftd.node.applying import restoring
 from raftd.offline.migration import KEPT, KEYS, migrate
-from raftd.state_machine import database, features, formats
+from raftd.state_machine import database, features, formats, sqlite
 from raftd.state_machine.kv import commands, queries
 from raftd.state_machine.kv.tables import KeyValueTables
 from raftd.state_machine.replay import replay
@@ -303,3 +304,11 @@ def test_the_archive_of_skipped_commands_includes_the_snapshot(tmp_path):
     assert len(snapshot_files) == 2
     for file in snapshot_files:
         assert (directory / KEPT / "snapshots" / file.name).read_bytes() == file.read_bytes()
+
+
+def test_a_migration_limits_the_write_ahead_log_of_the_rebuilt_state(tmp_path, monkeypatch):
+    unpack(f"{V0_1_0A}-young", tmp_path)
+    monkeypatch.setattr(sqlite, "CHECKPOINT_BYTES", 1)
+    monkeypatch.setattr(SqliteState, "checkpoint", checkpoint := Mock())
+    migrate(tmp_path / "node1")
+    checkpoint.assert_called_with(alone=True)

@@ -9,6 +9,7 @@ import shutil
 import sqlite3
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -16,6 +17,7 @@ from msgspec.structs import replace
 from raftd.raft.configuration import Configuration
 from raftd.raft.log import EntryType
 from raftd.raft.persistent import HardState, SnapshotMetadata
+from raftd.state_machine import sqlite
 from raftd.state_machine.replay import committed
 from raftd.state_machine.sqlite import SqliteState
 from raftd.storage import backup
@@ -264,3 +266,11 @@ def test_a_repair_that_loses_applied_entries_says_how_to_save_them(damaged: Path
 def test_a_stale_backup_needs_a_file(directory: Path) -> None:
     result = raftd("recover", directory, "--stale")
     assert (result.exit_code, "add --to FILE" in result.stderr) == (64, True)
+
+
+def test_the_replay_limits_the_write_ahead_log_of_the_copy(compacted, tmp_path, monkeypatch):
+    """Otherwise a long log could fill the temporary directory."""
+    monkeypatch.setattr(sqlite, "CHECKPOINT_BYTES", 1)
+    monkeypatch.setattr(SqliteState, "checkpoint", checkpoint := Mock())
+    raftd("recover", compacted, "--stale", "--to", tmp_path / "saved")
+    checkpoint.assert_called_with(alone=True)

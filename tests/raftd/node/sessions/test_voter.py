@@ -1,5 +1,7 @@
 """A voter renews a lease only if it may, and never reports a lease as older than it can be."""
 
+from unittest.mock import AsyncMock
+
 import pytest
 import trio
 
@@ -224,3 +226,14 @@ async def test_a_snapshot_counts_as_a_change_of_voters(members):
     await members.configure(Configuration(NAMES))
     assert has_grace(member, lease)
     assert not has_grace(member, await members.grant())
+
+
+async def test_a_voter_without_sessions_reads_the_leases_at_most_once_a_second(members):
+    member, *_ = members
+    member.no_sessions_at = 0
+    await members.revoke(await members.grant())
+    member.read = AsyncMock(wraps=member.read)
+    for _ in range(20):
+        members.commit({})
+        await trio.sleep(0.1)
+    assert 1 <= member.read.call_count <= 2
