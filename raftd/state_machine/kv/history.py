@@ -35,6 +35,8 @@ from raftd.state_machine.kv.transactions import MAX_KEY_BYTES
 
 MAX_FOLLOWED = 10_000
 """The maximum number of events that one query about new changes examines."""
+_SCAN_STEPS = (256, 2048)
+"""The numbers of events after which a `_Scan` pauses on its way to MAX_FOLLOWED."""
 MAX_FOLLOWED_BYTES = 32 << 10
 """Small, because a response stays in memory until its client reads it, and clients may be many."""
 MAX_KEYS_BYTES = MAX_CHANGES * MAX_KEY_BYTES
@@ -140,11 +142,11 @@ def following(cursor: sqlite3.Cursor, wanted: Following, applied_index: int) -> 
     first = trimmed(cursor)
     if wanted.after < first:
         return Trimmed(first)
-    last = _reach(cursor, wanted.after, applied_index)
+    scan = _Scan(cursor, wanted, applied_index)
     events: list[Event] = []
     rest: Packed | None = None
     total = key_bytes = previous_bytes = 0
-    for found in _later(cursor, wanted, last):
+    for found in scan:
         size = size_of(found)
         total += size
         if total > MAX_FOLLOWED_BYTES and events and events[0].revision != found.revision:
@@ -165,14 +167,39 @@ def following(cursor: sqlite3.Cursor, wanted: Following, applied_index: int) -> 
         else:
             rest = rest or Packed(Event)
             rest.append(found, size)
+    else:
+        last = scan.last
     return Followed(tuple(events), last, wanted.previous_bytes > 0, rest)
 
 
-def _later(cursor: sqlite3.Cursor, wanted: Following, last: int) -> Iterator[Event]:
+class _Scan:
+    """Iterates over the changes that a watcher wants, among the next MAX_FOLLOWED events.
+
+    Finding the last of those events means reading all of them, but a response is often full after
+    a hundred. The scan therefore advances in steps, each to the end of a revision."""
+
+    def __init__(self, cursor: sqlite3.Cursor, wanted: Following, applied_index: int) -> None:
+        self._cursor = cursor
+        self._wanted = wanted
+        self._applied_index = applied_index
+        self.last = wanted.after
+        """The last revision of the current step."""
+
+    def __iter__(self) -> Iterator[Event]:
+        counts = [count for count in _SCAN_STEPS if count < MAX_FOLLOWED]
+        for count in (*counts, MAX_FOLLOWED):
+            after = self.last
+            self.last = _reach(self._cursor, self._wanted.after, self._applied_index, count)
+            yield from _later(self._cursor, self._wanted, after, self.last)
+            if self.last == self._applied_index:
+                return
+
+
+def _later(cursor: sqlite3.Cursor, wanted: Following, after: int, last: int) -> Iterator[Event]:
     scope = wanted.scope
     keys, limits = _keys(wanted) if scope is None else between(scope.key, scope.end)
     which = f"WHERE new.id > ? AND new.id <= ? AND {keys.replace('key', 'new.key')} ORDER BY new.id"
-    arguments = last_event_id(wanted.after), last_event_id(last), *limits
+    arguments = last_event_id(after), last_event_id(last), *limits
     if wanted.previous_bytes:
         return map(_with_previous, cursor.execute(f"{_WITH_PREVIOUS} {which}", arguments))
     return map(_event, cursor.execute(f"{_EVENTS} AS new {which}", arguments))
@@ -194,7 +221,7 @@ def touched(cursor: sqlite3.Cursor, wanted: Touched, applied_index: int) -> Keys
     first = trimmed(cursor)
     if wanted.after < first:
         return Trimmed(first)
-    last = _reach(cursor, wanted.after, applied_index)
+    last = _reach(cursor, wanted.after, applied_index, MAX_FOLLOWED)
     ids = last_event_id(wanted.after), last_event_id(last)
     sizes = "SELECT total(length(key)) FROM events WHERE id > ? AND id <= ?"
     _check_keys(cursor.execute(sizes, ids).fetchone()[0], last)
@@ -202,10 +229,10 @@ def touched(cursor: sqlite3.Cursor, wanted: Touched, applied_index: int) -> Keys
     return Keys(frozenset(key for (key,) in rows), last)
 
 
-def _reach(cursor: sqlite3.Cursor, after: int, applied_index: int) -> int:
-    """Return the last revision that a query about the changes after `after` examines."""
+def _reach(cursor: sqlite3.Cursor, after: int, applied_index: int, count: int) -> int:
+    """Return the last revision that a query examines to cover `count` events after `after`."""
     statement = "SELECT id FROM events WHERE id > ? ORDER BY id LIMIT 1 OFFSET ?"
-    row = cursor.execute(statement, (last_event_id(after), MAX_FOLLOWED - 1)).fetchone()
+    row = cursor.execute(statement, (last_event_id(after), count - 1)).fetchone()
     return applied_index if row is None else revision_of(row[0])
 
 

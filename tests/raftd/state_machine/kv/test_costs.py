@@ -7,7 +7,7 @@ import pytest
 
 from raftd.state_machine.kv import history
 from raftd.state_machine.kv.commands import Compare, Delete, OnBehalf, Put, Trim, Txn
-from raftd.state_machine.kv.queries import History
+from raftd.state_machine.kv.queries import Following, History
 from raftd.state_machine.sqlite import SqliteState
 from tests.raftd.state_machine.kv.store import run
 
@@ -55,6 +55,37 @@ def test_a_page_costs_no_more_in_a_longer_history(store):
         run(store, *[Txn((), tuple(Put(b"p/%d" % n, b"") for n in range(100)))] * rounds)
         costs.append([steps(store, history.history, page) for page in pages])
     assert all(long <= short + 5 for short, long in zip(*costs, strict=True))
+
+
+def test_a_page_of_a_watch_costs_no_more_if_more_changes_follow(store):
+    page = Following(b"p/", True, 0)
+    puts = Txn((), tuple(Put(b"p/%d" % n, bytes(1000)) for n in range(20)))
+    costs = []
+    for rounds in 20, 130:
+        run(store, *[puts] * rounds)
+        costs.append(steps(store, history.following, page, store.last_applied))
+    short, long = costs
+    assert long <= short + 5
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_the_steps_of_a_scan_do_not_change_a_page_of_a_watch(store, monkeypatch, seed):
+    monkeypatch.setattr(history, "MAX_FOLLOWED", 40)
+    dice = random.Random(seed)
+    for _ in range(60):
+        keys = dice.sample([b"a", b"b0", b"b1", b"b2", b"b3", b"c"], dice.randint(0, 5))
+        run(store, Txn((), tuple(Put(key, bytes(dice.choice((0, 4000)))) for key in keys)))
+
+    def pages(scan_steps):
+        monkeypatch.setattr(history, "_SCAN_STEPS", scan_steps)
+        cursor = store._writer.cursor()
+        return [
+            history.following(cursor, Following(prefix, True, after), store.last_applied)
+            for prefix in (b"", b"a", b"missing")
+            for after in range(store.last_applied + 2)
+        ]
+
+    assert pages((1, 2, 7, 40, 100)) == pages(())
 
 
 def test_a_transaction_reads_each_lock_once_and_not_too_many(store, monkeypatch):
