@@ -1,7 +1,8 @@
 """`LockQueue` tells this node's sessions their positions in the queue of one lock.
 
-One task reads the queue for all of them, after each change. It wakes only the sessions near the
-front. The others learn their new position with their next keep-alive.
+One task reads the queue for all of them, after each change. If keys of a long queue were only
+deleted, it removes them from its last result instead. It wakes only the sessions near the front.
+The others learn their new position with their next keep-alive.
 """
 
 from __future__ import annotations
@@ -10,13 +11,18 @@ import msgspec
 import trio
 
 from raftd.api.base.access import DAEMON
+from raftd.api.kv.revisions import WatchUpdate
 from raftd.api.kv.watches import RETRY_INTERVAL, Watches
 from raftd.api.leases.sessions import Place, ServedSession
 from raftd.errors import CallFailed
+from raftd.state_machine.kv.locks import key_of
 from raftd.state_machine.kv.queries import Queue, Queued
 
 FRONT = 16
 """A session with fewer than this many ahead of it is told its new position immediately."""
+LONG_QUEUE = 100
+"""A queue with at least this many claims is not read again after deletions. At 1,000 claims, that
+read would be a third of the cost of a handover."""
 KEY_DELETED = "its key was deleted"
 
 
@@ -62,20 +68,43 @@ class LockQueue:
                     await trio.sleep(RETRY_INTERVAL)
 
     async def _poll(self) -> None:
-        """Read the queue, notify the sessions, and wait for the next change. The read may be stale,
-        so the wait starts at the revision that was read. Raises CallFailed."""
+        """Read the queue, notify the sessions, and wait for a change that needs another read. The
+        read may be stale, so the wait starts at the revision that was read. Raises CallFailed."""
         queued: Queued = await self._watches.read(Queue(self._lock))
+        self._update(queued)
+        keys = self._lock + b"/"
+        after = queued.applied_index
+        with self._watches.watch(keys, prefix=True, after=after, caller=DAEMON) as watch:
+            while True:
+                change: WatchUpdate = await watch.next()
+                if not change.events:
+                    continue
+                if len(queued.claims) < LONG_QUEUE or not _only_deletes(change):
+                    return
+                changes = [change]
+                while (later := watch.next_if(_only_deletes)) is not None:
+                    changes.append(later)
+                queued = self._after_deletions(queued, changes)
+                self._update(queued)
+
+    def _after_deletions(self, queued: Queued, changes: list[WatchUpdate]) -> Queued:
+        """Return the queue as a read after these changes would find it."""
+        deleted = {event.key for change in changes for event in change.events}
+        claims = tuple(
+            (token, lease, holders)
+            for token, lease, holders in queued.claims
+            if key_of(self._lock, lease) not in deleted
+        )
+        return Queued(claims, changes[-1].revision)
+
+    def _update(self, queued: Queued) -> None:
+        """Tell the sessions their places in this state of the queue."""
         # If a snapshot has set the node's state back, the positions that are known are newer.
         if queued.applied_index >= self._applied_index:
             self._applied_index = queued.applied_index
             self._positions = _positions(queued)
             for session, (token, holders) in self.sessions.items():
                 self._notify(session, token, holders)
-        keys = self._lock + b"/"
-        after = queued.applied_index
-        with self._watches.watch(keys, prefix=True, after=after, caller=DAEMON) as watch:
-            while not (await watch.next()).events:
-                pass
 
     def _notify(self, session: ServedSession, token: int, holders: int) -> None:
         """Tell a session its place, or that it has lost its place."""
@@ -96,6 +125,10 @@ class LockQueue:
             session.move(Place(position.before, token))
         else:
             session.place = Place(position.before, token)
+
+
+def _only_deletes(change: WatchUpdate) -> bool:
+    return all(event.value is None for event in change.events)
 
 
 def _positions(queued: Queued) -> dict[int, _Position]:
