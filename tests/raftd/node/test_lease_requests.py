@@ -231,3 +231,14 @@ async def test_the_wait_after_a_restore_is_the_longer_of_two(leader):
     assert founding_wait() - 5 <= leader.leases.restore_wait_ms() / 1000 < founding_wait() - 4
     leader.leases.wait_for_old_cluster()
     assert leader.leases.restore_wait_ms() / 1000 == pytest.approx(founding_wait(), abs=0.01)
+
+
+async def test_a_lease_is_not_gone_before_the_leader_has_applied_the_read_index(leader):
+    """A follower may have applied the grant first, and already reported it to its client."""
+    granted = replace(SHORT, id=11, granted=11)
+    missing = replace(SHORT, id=9, granted=9)
+    leader.commit_index = leader.read_index = 11
+    response = await leader.keep_alive(DIRECT, granted, missing)
+    assert not response.is_done
+    await leader.apply(DIRECT, granted)
+    assert response.result() == KeepAliveResponse((missing.id,), ())
