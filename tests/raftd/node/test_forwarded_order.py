@@ -177,3 +177,9 @@ async def test_a_batch_keeps_its_place_while_its_keys_are_looked_up(leader):
     assert [keys for _, keys in leader.arguments("screen")] == [None, "keys", None]
     leader.apply(2)
     assert (leader.log, results(first)) == (b"ab", b"a")
+
+
+async def test_one_unknown_command_keeps_its_whole_batch_out_of_the_log(leader):
+    for letters in (["a", ""], ["", "a"]):
+        assert isinstance(leader.forward(1, letters).error, Refused)
+    assert leader.log == b""

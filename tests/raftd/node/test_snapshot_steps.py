@@ -287,3 +287,15 @@ async def test_a_received_snapshot_is_kept_until_it_has_replaced_the_log_and_the
     await node.snapshots.discard_others()
     attempt = [("install", OLD), ("restore", Path("newest"), 10)]
     assert node.calls == [*attempt, ("discard", [OLD, NEW]), *attempt, ("discard", [])]
+
+
+async def test_a_postponed_compaction_waits_for_the_slowest_follower(node):
+    node.state.progress["n3"] = node.add_follower(match_index=55)
+    slow = node.add_follower()
+    await node.snapshots.take()
+    node.calls.clear()
+    await trio.sleep(2.5)
+    assert not node.calls
+    slow.match_index = 50
+    await trio.sleep(2.5)
+    assert node.arguments("compact disk") == [(40,)]

@@ -167,3 +167,16 @@ def test_a_reluctant_server_with_the_longer_log_campaigns_right_after_the_others
     network.inject("n2", "n1", RequestVoteRequest(2, 1, 1, 1, pre_vote=True))
     wait_s = max(0, settings.election_timeout[1] - silence_s) + settings.heartbeat_interval
     assert server.state.election_deadline == pytest.approx(network.now + wait_s)
+
+
+def test_an_abstention_ends_when_another_server_has_led():
+    """Otherwise the next failover could wait for the end of the abstention."""
+    network = in_role(Role.FOLLOWER)
+    server = network["n1"]
+    server.running.abstain(network.now + 3600)
+    network.inject("n2", "n1", RequestVoteRequest(2, 0, 0, 1))
+    assert server.state.abstains_until == network.now + 3600
+    network.inject("n2", "n1", AppendEntriesRequest(2, 0, 0, 0, 2))
+    network.tick("n1")
+    assert server.state.role is Role.PRE_CANDIDATE
+    assert network.now < 60

@@ -95,3 +95,11 @@ def test_levels_and_checks_begin_a_step_and_a_mark_of_the_tables_is_one():
         assert state_hash.batch_size([*ordinary, special, *ordinary]) == 3
         assert state_hash.batch_size([special, *ordinary]) == 4
     assert state_hash.batch_size([entry(EntryType.CHECK, check_payload(of=TABLES)), *ordinary]) == 1
+
+
+def test_the_context_does_not_depend_on_how_entries_are_batched():
+    first = [entry(EntryType.NO_OP)]
+    second = [entry(EntryType.COMMAND)]
+    together = state_hash.hashed(OWN, first + second, [b"", b"1"])
+    assert together == state_hash.hashed(state_hash.hashed(OWN, first, [b""]), second, [b"1"])
+    assert together.wants_check

@@ -158,12 +158,17 @@ async def test_only_a_question_that_begins_after_the_head_start_can_close_a_leas
     assert not members.appended
 
 
-async def test_a_silence_that_the_voters_remember_needs_no_second_head_start(members, leader):
+@pytest.mark.parametrize("has_forgotten", [False, True])
+async def test_a_silence_that_the_voters_remember_needs_no_second_head_start(
+    members, leader, has_forgotten
+):
     _, successor, _ = members
     await members.grant()
     await trio.sleep(TTL / 2)
     leader.stop()
     await trio.sleep(LIMIT)
+    if has_forgotten:
+        successor.voter.evidence.silences.clear()
     elected = trio.current_time()
     await successor.become(Role.LEADER)
     await trio.sleep(TICK)

@@ -111,3 +111,11 @@ def test_a_clients_command_needs_the_entry_that_admitted_it_from_level_4_on(stor
     for change in (kv.Put(key, b"other rights"), kv.Delete(key)):
         refusal(store, ROOT, change)
         assert refusal(store, NO_USER, checked) == Code.UNAVAILABLE
+
+
+def test_one_step_is_enough_for_a_transaction_to_concern_the_guards():
+    harmless = kv.Put(b"plain", b"")
+    assert not guards.concern(kv.Txn((), (harmless,), (kv.Delete(b"plain"),)))
+    for step in (kv.Put(KEY, b""), kv.Put(b"plain", b"", LEASE), kv.Delete(KEY)):
+        assert guards.concern(kv.Txn((), (harmless, step), (harmless,)))
+        assert guards.concern(kv.Txn((), (harmless,), (step, harmless)))
