@@ -9,6 +9,7 @@ from raftd.ha.base import programs
 from raftd.ha.base.exit_codes import ExitCode
 from raftd.ha.base.programs import ProgramFailed
 from raftd.ha.local import files
+from raftd.workloads import keys
 from tests.raftctl.ha.job_store import CLAIM, clock, store
 
 __all__ = ["clock", "store"]
@@ -68,6 +69,15 @@ def test_a_second_install_neither_writes_nor_reloads(raftctl, systemd, changed):
     assert (systemd.reloads, systemd.file.stat().st_mtime_ns) == (1, written_ns)
     assert changed(*INSTALL, "--retry", "1") is True
     assert "--retry 1" in systemd.loaded
+
+
+def test_an_install_through_a_lagging_node_restores_the_record_of_its_host(store, systemd, changed):
+    changed(*INSTALL)
+    (key,) = store.values(keys.JOB_HOSTS)
+    store.fall_behind()
+    store.set(key, None)
+    changed(*INSTALL)
+    assert list(store.values(keys.JOB_HOSTS)) == [key]
 
 
 def test_an_install_whose_reload_failed_is_completed_by_the_next_one(raftctl, systemd, changed):

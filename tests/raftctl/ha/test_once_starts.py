@@ -54,21 +54,21 @@ def test_a_start_without_an_active_timer_keeps_the_period(service, starts):
 
 
 @pytest.mark.parametrize(
-    ("main_pid", "age_ms", "is_manual"),
+    ("get_main_pid", "age_ms", "is_manual"),
     [
-        (os.getpid(), HOUR_MS, True),
-        (os.getppid(), 1000, True),
-        (os.getppid(), HOUR_MS, False),
-        (0, 0, False),
+        (os.getpid, HOUR_MS, True),
+        (os.getppid, 1000, True),
+        (os.getppid, HOUR_MS, False),
+        (lambda: 0, 0, False),
     ],
     ids=["command", "script", "loop", "anacron"],
 )
 def test_only_the_services_own_command_can_be_started_manually(
-    store, service, starts, monkeypatch, main_pid, age_ms, is_manual
+    store, service, starts, monkeypatch, get_main_pid, age_ms, is_manual
 ):
     monkeypatch.setattr(own_service, "time", store.clock)
     began_us = (store.clock.ms - age_ms) * 1000
-    service.properties |= {"SubState": "start", "MainPID": main_pid}
+    service.properties |= {"SubState": "start", "MainPID": get_main_pid()}
     service.properties["InactiveExitTimestampMonotonic"] = began_us
     assert [starts(), starts()] == [0, 0 if is_manual else ExitCode.NOT_DUE]
 

@@ -133,6 +133,20 @@ def test_confirm_off_is_refused_while_the_hosts_agent_responds(refusal, record, 
     assert record("--confirm-off", "node3")["claim"]["in_use"] == []
 
 
+def test_confirm_off_accepts_a_host_that_has_returned_and_released_its_disk(record, cluster):
+    cluster.status = canned.healthy()
+    cluster.enqueue(3, QueueStatus.WAITS)
+    cluster.set_claim(CLAIM._replace(in_use=()))
+    assert not record("--confirm-off", "node3")["changed"]
+    assert not record("--confirm-off", "node2")["changed"]
+    assert record("--confirm-off", "node3", "--data-on", "node2")["claim"]["node"] == "node2"
+
+
+def test_confirm_off_accepts_a_silent_host_that_is_still_in_the_queue(record, cluster):
+    cluster.enqueue(3, QueueStatus.WAITS)
+    assert record("--confirm-off", "node3")["claim"]["in_use"] == []
+
+
 def test_confirm_off_keeps_a_claim_that_is_made_meanwhile(raftctl, record, cluster):
     cluster.before_transaction(lambda: cluster.set_claim(CLAIM._replace(node="node2", lease=2)))
     assert raftctl("units", "record", "app", "--confirm-off", "node3").code == 6

@@ -168,6 +168,18 @@ def test_a_host_that_registers_again_is_not_deleted_with_a_retired_job(monkeypat
     assert sorted(hosts.read(cluster)["report"]) == ["node1", "node2"]
 
 
+def test_a_removal_through_a_lagging_node_sees_all_hosts_of_the_job(monkeypatch, tmp_path):
+    monkeypatch.setattr(hosts, "ROOT", tmp_path)
+    monkeypatch.setattr(drop_in, "units_of", lambda _: [])
+    cluster = Cluster()
+    store = cluster.store
+    store.fall_behind()
+    for node in ("node1", "node2"):
+        store.set(f"{keys.JOB_HOSTS}dump/{node}", JobHost("dump.service").encode())
+    assert hosts.unregister(cluster, "dump.service", None, dry_run=False) == {"dump": True}
+    assert list(store.values(keys.JOB_HOSTS)) == [f"{keys.JOB_HOSTS}dump/node2"]
+
+
 def test_a_cron_job_and_a_timer_are_missed():
     job_hosts = {
         "report": dict.fromkeys(("node1", "node2"), JobHost(is_marked=True)),

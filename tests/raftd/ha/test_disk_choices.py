@@ -69,6 +69,7 @@ def test_the_id_of_the_cluster_is_read_again_after_a_failure(host, store):
         ("use", (ALONE._replace(disk=rules.CONSISTENT), BOTH), "It is unknown whether"),
         ("discard", (ALONE, BOTH, ALONE), "current or in use"),
         ("discard", (ALONE._replace(primary=True), PEER, ALONE), "current or in use"),
+        ("discard", (ALONE._replace(disk=rules.DISKLESS), PEER, ALONE), "is not attached"),
         ("discard", (ALONE, PEER), "the only good copy"),
         ("discard", (IN_SYNC, PEER, IN_SYNC), "has not diverged"),
         ("discard", (ALONE, PEER, ALONE), "will be lost"),
@@ -153,6 +154,14 @@ def test_remove_keeps_the_metadata_of_another_disk_and_deletes_the_record_of_the
     host.outputs["read-dev-uuid"] = "another"
     choosing.remove(store, agree)
     assert (host.ran("wipe-md"), host.store.get(KEY)) == (False, None)
+
+
+def test_remove_keeps_the_report_of_a_node_with_a_longer_name(host, store):
+    host.arrange(IN_SYNC, BOTH, IN_SYNC)
+    report = host.store.get(REPORT)
+    host.put(f"{REPORT}0", report)
+    choosing.remove(store, agree)
+    assert host.store.values(REPORT) == {f"{REPORT}0": report}
 
 
 def test_a_reinstalled_host_can_remove_its_lost_copy_from_the_record_once(host, store):

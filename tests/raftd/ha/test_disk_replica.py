@@ -265,3 +265,17 @@ def test_the_daemon_idles_while_all_is_well_and_disconnects_a_secondary_at_shutd
     daemon.run()
     assert steps_at == [1000, 1000 + pauses * replica.POLL_S] == [1000, host.now]
     assert host.ran("down") == is_taken_down
+
+
+@pytest.mark.parametrize(
+    ("disk", "state"), [(IN_SYNC.disk, disks.UNKNOWN), (rules.DISKLESS, disks.FAILED)]
+)
+def test_a_wrong_configuration_blocks_a_current_copy_but_hides_no_failed_disk(
+    host, monkeypatch, disk, state
+):
+    host.arrange(IN_SYNC._replace(disk=disk))
+    monkeypatch.setattr(replica.Drbd, "problem", lambda _: "it uses protocol A")
+    states = []
+    monkeypatch.setattr(copies.Copy, "mark", lambda _, kind, text="": states.append((kind, text)))
+    run_replica(host, 3)
+    assert dict(states)["state"].startswith(f"{state} its copy of shop")

@@ -10,10 +10,12 @@ import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
+from raftd.api.base.access import Caller
 from raftd.errors import NoQuorum, OutcomeUnknown
 from raftd.scheduler.turns import Owner
 from raftd.varlink import protocol
 from raftd.varlink.connection import Connection
+from raftd.varlink.handlers.call import Call
 from raftd.varlink.server import Limits
 from tests.raftd.varlink.clients import (
     Message,
@@ -195,6 +197,22 @@ async def test_a_lock_belongs_to_the_oldest_of_its_keys(socket: Socket, node: Fa
     assert await socket.call("Leases.Locks", lock=lock) == {"claims": [holder, waits]}
     every = (await socket.call("Leases.Locks", stale=True))["claims"]
     assert [each["lock"] for each in every] == [lock, lock, b64encode(b"l/1").decode()]
+
+
+async def test_a_refused_lock_neither_opens_nor_resumes_a_session(socket: Socket) -> None:
+    async def send(*_: Any, **__: Any) -> None:
+        pytest.fail("a session was opened")
+
+    async def refusal(lock: bytes, **asked: int) -> tuple[str, dict[str, Any]]:
+        call = Call(Caller(4242), send)
+        return await refused(socket, "Leases.Session", call, lock=b64encode(lock).decode(), **asked)
+
+    await socket.call("Leases.Grant", ttl_ms=30_000)
+    name, _ = await refusal(b"raftd/units/app.service")
+    assert name.endswith("NotPermitted")
+    assert await refusal(b"", resume=1) == invalid("lock")
+    assert await refusal(b"backup", holders=0) == invalid("holders")
+    assert len((await socket.call("Leases.List"))["leases"]) == 1
 
 
 @pytest.mark.system

@@ -11,7 +11,7 @@ from raftd.workloads import agents, keys, run_notes
 from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_disks import MOUNT
-from tests.raftd.ha.agent.elections_host import TARGET, UNIT
+from tests.raftd.ha.agent.elections_host import ADDRESS, TARGET, UNIT
 from tests.raftd.ha.agent.elections_memory import is_in, new_holder, new_host, new_standby
 from tests.raftd.ha.agent.steps import CHECK, FENCED, SLOW, USUAL, hold, prefer, report, resume
 
@@ -219,6 +219,20 @@ def test_a_holder_keeps_its_set_although_its_next_start_would_be_refused(new_hol
     assert sum("next start will be refused" in line for line in host.said) == 1
 
 
+def test_a_refused_agent_continues_in_maintenance_mode_so_that_the_set_can_be_resumed(new_holder):
+    host = new_holder()
+    world = host.world
+    hold(world, "node1")
+    world.run_until(lambda: is_in(host, State.HELD))
+    host.file_state = "enabled"
+    host.power_off()
+    host.heal()
+    host.elect()
+    world.run(1)
+    assert is_in(host, State.HELD)
+    assert sum("next start will be refused" in line for line in host.said) == 1
+
+
 def test_a_stop_that_a_crash_has_interrupted_is_finished(new_holder):
     host = new_holder(disk=True, stop_s=0.5)
     world = host.world
@@ -244,6 +258,37 @@ def test_a_rebooted_host_releases_its_old_claim_even_if_it_cannot_join(new_holde
     host.boot()
     world.run(0.5)
     assert (world.record().claim.in_use, world.nodes.order()) == ((), ["node2", "node1"])
+
+
+def test_a_watchdog_reset_is_read_before_the_first_write_and_kept_until_it_is_reported(new_host):
+    host = new_host()
+    world = host.world
+    files = host.files
+    files.reset_ms = lambda: 1500 if files.load_lease() is None else 0
+    files.clear_reset = lambda: world.note("clear reset")
+    world.nodes.enqueue("node2", QueueStatus.RUNS)
+    world.nodes.failing = {f"put {keys.AGENTS}"}
+    host.elect()
+    world.run(0.5)
+    assert (world.has_done(f"put {keys.AGENTS}"), world.has_done("clear reset")) == (True, False)
+    world.nodes.failing = set()
+    world.run_until(lambda: world.has_done("clear reset"), 3)
+    assert report(world, "node1").reset_ms == 1500
+
+
+def test_a_set_in_maintenance_mode_guards_a_new_unit_although_its_agent_cannot_join(new_holder):
+    host = new_holder()
+    world = host.world
+    hold(world, "node1")
+    world.run_until(lambda: is_in(host, State.HELD))
+    world.nodes.failing = {"Session"}
+    host.kill_elect()
+    world.run_until(lambda: is_in(host, State.JOINING))
+    host.needs_address = True
+    host.files.reloads += 1
+    world.run(1)
+    assert is_in(host, State.JOINING)
+    assert ADDRESS in [member.name for member in host.files.members()]
 
 
 def test_maintenance_mode_outlasts_processes_and_ends_without_a_restart(new_holder):

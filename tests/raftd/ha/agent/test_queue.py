@@ -159,6 +159,24 @@ def test_a_former_lock_is_kept_until_its_unit_has_stopped_unless_it_is_only_awai
     assert queue.locks_of(lease) == {UNIT}
 
 
+def test_a_lock_that_is_needed_again_after_a_failed_write_is_kept(queue):
+    lease = queue.enqueue("node1").lease
+    enqueue_other_set(queue, "awaited.service")
+    queue.claim(lease, ["awaited.service", "stopped.service"])
+    needed = ("awaited.service", "stopped.service")
+    former = FormerLocks(queue, SimpleNamespace(unused_locks=lambda locks, _: set(locks)))
+    former.release_unused(lease, needed, None)
+
+    def lose_quorum():
+        raise NoQuorum("no leader")
+
+    queue.races.append(lose_quorum)
+    with pytest.raises(NoQuorum):
+        former.release_unused(lease, (), None)
+    former.release_unused(lease, needed, None)
+    assert queue.locks_of(lease) == {UNIT, *needed}
+
+
 # ---- standbys that are not ready
 
 

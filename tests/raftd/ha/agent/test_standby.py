@@ -85,3 +85,14 @@ def test_a_lock_that_the_node_cannot_confirm_is_handed_over(new_standby):
     world.nodes.revoke_first()
     world.run_until(lambda: world.nodes.order() == ["node3"], 3)
     assert host.starts == 0
+
+
+def test_a_new_agent_waits_for_its_position_before_it_gives_the_lock_up(new_host):
+    host = new_host()
+    world = host.world
+    world.nodes.confirms_locks = False
+    world.nodes.failing = {f"Range {keys.UNITS}", "Locks"}
+    host.elect()
+    world.run(START_S - 0.5)
+    assert not world.has_done("FindStandby")
+    world.run_until(lambda: world.has_done("FindStandby"))

@@ -5,6 +5,7 @@ from functools import partial
 
 import pytest
 
+from raftd.ha.agent import start_blockers
 from raftd.ha.agent.clearance import BLOCKED_S, RECORD_S
 from raftd.ha.agent.eligibility import Eligibility
 from raftd.ha.agent.states import State
@@ -15,7 +16,16 @@ from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_disks import DIRECTORY, MOUNT, SHARED
 from tests.raftd.ha.agent.elections_host import ADDRESS, TARGET, UNIT
 from tests.raftd.ha.agent.elections_memory import is_in, new_holder, new_host, new_standby
-from tests.raftd.ha.agent.steps import CHECK, FENCED, last_move, move_request, prefer, report
+from tests.raftd.ha.agent.steps import (
+    CHECK,
+    FENCED,
+    hold,
+    last_move,
+    move_request,
+    prefer,
+    report,
+    resume,
+)
 from tests.support import canned
 
 __all__ = ["make_world", "new_holder", "new_host", "new_standby"]
@@ -145,6 +155,17 @@ def test_an_address_that_is_discovered_during_the_claim_is_locked_before_the_sta
     world.run(1.5)
     assert world.nodes.order(ADDRESS) == ["node3", "node1"]
     assert not world.has_done("open guard")
+
+
+def test_a_hazard_in_the_unit_files_vetoes_a_host_before_it_joins_the_queue(new_host, monkeypatch):
+    host = new_host()
+    world = host.world
+    monkeypatch.setattr(start_blockers, "foreign_disks", lambda *_: {UNIT})
+    claim = DataClaim("node2", "", "the cluster before a restore")
+    world.edit_record(lambda record: record._replace(claim=claim))
+    host.elect()
+    world.run_until(world.nodes.queue)
+    assert b"vetoed: it is unknown whether another host" in world.nodes.queue()[0].process
 
 
 @pytest.mark.parametrize("has_disk", [False, True], ids=["stateless", "disk"])
@@ -277,6 +298,21 @@ def test_a_repaired_blocker_clears_the_failures_of_a_standby(new_standby):
     assert world.states()["node1"] == QueueStatus.WAITS
 
 
+def test_a_set_that_is_started_in_maintenance_mode_ends_an_earlier_blocker(new_host):
+    host = new_host(has_program=False, start_s=100)
+    world = host.world
+    host.elect()
+    world.run_until(lambda: host.starts)
+    assert world.states()["node1"].startswith(QueueStatus.CANNOT_START)
+    hold(world, "node1")
+    world.run_until(lambda: is_in(host, State.HELD))
+    host.has_program = True
+    resume(world)
+    world.run_until(lambda: is_in(host, State.STARTING))
+    world.run(0.3)
+    assert world.states() == {"node1": QueueStatus.WAITS}
+
+
 def test_a_slow_start_that_never_completes_is_noted_for_the_history(new_host):
     host = new_host(start_s=100)
     world = host.world
@@ -329,6 +365,24 @@ def test_a_reset_ends_the_back_off_of_a_host_that_has_the_lock(new_standby):
     lease = world.queue()[0].lease
     world.put(keys.place_of(UNIT, lease), QueueStatus.WAITS, lease)
     world.run_until(lambda: host.is_started)
+
+
+def test_a_reset_just_before_a_host_gives_up_the_lock_is_not_lost(new_standby):
+    host = new_standby()
+    world = host.world
+    host.agent.set_eligibility(Eligibility("has failed", retry_at=math.inf))
+    world.nodes.revoke_first()
+    world.run(1)
+    lease = world.queue()[0].lease
+
+    def reset():
+        world.put(keys.place_of(UNIT, lease), QueueStatus.WAITS, lease)
+        world.nodes.enqueue("node2")
+        move_request(world, "node2")
+
+    world.before(f"Get {keys.STOPS}", reset)
+    world.run_until(lambda: is_in(host, State.WAITING))
+    assert world.states() == {"node2": QueueStatus.WAITS, "node1": QueueStatus.WAITS}
 
 
 def test_a_stopped_set_keeps_the_lock_unused_until_it_is_started(new_holder):

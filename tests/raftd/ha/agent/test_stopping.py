@@ -155,6 +155,16 @@ def test_a_service_with_an_optional_check_stays_until_a_standby_is_eligible(new_
     assert world.states()["node1"] == f"{services.FAILED_CHECK}status 1)"
 
 
+def test_the_failure_of_an_optional_check_is_published_without_a_delay(new_holder):
+    host = new_holder(check=QUICK_CHECK._replace(required=False, interval_s=1.3))
+    world = host.world
+    world.nodes.revoke(world.queue()[1].lease)
+    host.check_status = 1
+    world.run_until(lambda: host.agent.service_check.failure)
+    world.run(0.1)
+    assert world.states() == {"node1": QueueStatus.AILING}
+
+
 def test_a_flapping_set_stays_for_a_while_unless_its_host_is_drained(new_holder):
     host = new_holder(check=QUICK_CHECK._replace(standby=True, required=False))
     world = host.world
@@ -237,6 +247,34 @@ def test_a_set_whose_lock_is_broken_is_stopped_immediately_and_killed_soon(new_h
     assert last_note(world).reason == "its lock was broken"
 
 
+@pytest.mark.parametrize("slow_step", ["publish_status", "report", "poll_requests", "poll_hold"])
+def test_a_lock_that_is_lost_during_one_step_of_a_poll_skips_all_further_steps(
+    new_holder, slow_step
+):
+    host = new_holder()
+    world = host.world
+
+    def observe(owner, name):
+        original = getattr(owner, name)
+
+        def step(*arguments):
+            world.note(f"step {name}")
+            result = original(*arguments)
+            if name == slow_step and world.nodes.order()[0] == "node1":
+                world.nodes.revoke_first()
+                world.actions.clear()
+            return result
+
+        setattr(owner, name, step)
+
+    for name in ("publish_status", "report", "poll_requests", "poll_hold"):
+        observe(host.agent, name)
+    observe(host.agent.stop_request, "read")
+    move_request(world, "node2")
+    world.run_until(lambda: world.has_done("close guard"), 2.5)
+    assert (world.nodes.order()[0], world.actions[0]) == ("node2", "close guard")
+
+
 def test_a_restart_is_reported_until_the_set_is_steady_again(new_holder):
     host = new_holder(restarts=True, start_s=1)
     world = host.world
@@ -276,6 +314,13 @@ def test_a_failing_set_on_a_node_that_cannot_write_leaves_for_a_confirmed_standb
     world.assert_order("unit ends", "HandOver")
     assert world.nodes.order() == ["node2"]
     assert world.nodes.handovers == [f"{services.FAILED_CHECK}status 1)"]
+
+
+def test_a_healthy_set_on_a_node_without_a_quorum_looks_for_no_standby(new_holder):
+    host = new_holder()
+    host.cut()
+    host.world.run(5)
+    assert (host.state, host.world.has_done("FindStandby")) == ("active", False)
 
 
 @pytest.mark.parametrize("can_write", [True, False])

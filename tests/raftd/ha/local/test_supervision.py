@@ -53,6 +53,17 @@ def test_systemd_is_reloaded_only_if_the_guards_must_change(new_host):
     assert host.actions == []
 
 
+def test_a_refused_set_without_members_is_up_only_while_its_unit_is_active(new_host):
+    host = new_host()
+    host.files.other_sets = lambda: {OTHER: [SetUnit(OTHER, "elected"), SetUnit(APP, "part")]}
+    host.facts |= active(OTHER)
+    runner = host.find_set()
+    assert (runner.members, runner.is_up) == ([], False)
+    host.facts |= active(APP)
+    runner.update(nothing)
+    assert runner.is_up
+
+
 def test_a_set_is_validated_again_if_another_set_changes_before_it_is_saved(new_host):
     host = new_host(f"{APP} pulls {IP}")
     runner = host.find_set()
@@ -114,6 +125,14 @@ def test_an_address_that_has_moved_to_another_set_of_this_host_is_left_to_that_s
     host.files.other_sets = lambda: {OTHER: [SetUnit(IP, "address")]}
     runner.refresh(nothing)
     assert names_of(runner.members) == [APP]
+
+
+def test_the_first_discovery_finds_a_part_that_systemd_has_not_loaded(new_host):
+    host = new_host(f"{PART} part_of {APP}")
+    host.properties[APP] = {"parts": ()}
+    assert names_of(host.find_set().members) == [APP]
+    host.files.hints = lambda: {APP: {PART}}
+    assert names_of(host.find_set().members) == [APP, PART]
 
 
 def test_only_a_new_instance_of_a_template_that_mentions_the_set_needs_a_discovery(new_host):

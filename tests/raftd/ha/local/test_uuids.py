@@ -101,3 +101,12 @@ def test_a_start_uses_no_earlier_result_and_does_not_wait_for_a_disk_that_hangs(
     began = disk.time
     assert (disk.uuids.read_now(disk.wait), disk.uuids.known) == (True, {MOUNT: "second"})
     assert (disk.probes, disk.time - began) == ([], 1)
+
+
+def test_a_start_knows_its_disks_only_if_each_of_them_is_identified(disk):
+    runner = SimpleNamespace(mounts=Mounts(identifiable=[MOUNT, "lvm.mount"]), source_of=str)
+    disk.read_uuid = lambda device: FakeProbe(0, "first") if device == MOUNT else FakeProbe(2)
+    uuids = Uuids(runner, disk, disk)
+    assert (uuids.read_now(disk.wait), uuids.known) == (False, {MOUNT: "first"})
+    runner.mounts = Mounts()
+    assert uuids.read_now(disk.wait)

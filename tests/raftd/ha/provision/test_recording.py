@@ -1,12 +1,14 @@
 """`raftctl units add` and `set` read and change the set's record in the store."""
 
 import json
+from types import SimpleNamespace
 
 import pytest
 
+from raftctl.commands.ha import units_change
 from raftd.ha.base.failure import Failure
 from raftd.ha.cluster import records
-from raftd.ha.provision import plan, safety
+from raftd.ha.provision import adding, conflicts, plan, safety
 from raftd.ha.provision.recording import Recording
 from raftd.workloads import keys
 from raftd.workloads.services import Candidate
@@ -43,6 +45,21 @@ def recording(store, *accepted, has_disk=False, is_running=False, **options):
     units = graph(*[f"{APP} pulls {MOUNT}"] * has_disk, *[f"{APP} is active"] * is_running)
     units.units[MOUNT] = units[MOUNT]._replace(what="/dev/sdb")
     return Recording(store, plan.make(ask("app", **options), units), units, accepted)
+
+
+def test_a_setup_that_the_record_refuses_changes_neither_the_host_nor_the_record(
+    store, monkeypatch
+):
+    monkeypatch.setattr(adding, "current_graph", lambda *_, **__: graph())
+    monkeypatch.setattr(adding, "apply", lambda *_, **__: pytest.fail("the plan was applied"))
+    monkeypatch.setattr(conflicts, "check", lambda *_, **__: None)
+    monkeypatch.setattr(safety.Safety, "inspect", lambda _: [])
+    record(store, Needs({MOUNT: "1234"}))
+    revision = store.revision
+    given = {"dry_run": False, "force": True, "disk": (), "accept": ("no-failover",)}
+    with pytest.raises(Failure, match=MOUNT):
+        units_change.change(store, SimpleNamespace(node="node1"), ask("app"), given)
+    assert store.revision == revision
 
 
 def test_a_disk_that_another_set_has_recorded_needs_both_risks_accepted(store):
