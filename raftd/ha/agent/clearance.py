@@ -94,7 +94,8 @@ class Clearance:
             runner.update(self._wait)
             if runner.has_lost_a_mount:
                 agent.warn(agent.find_set(self._wait).refusal)
-                self._blockers.check_files(self._wait)
+                # `check_files` would miss the edit, because systemd was not reloaded.
+                self._blockers.read_units(self._wait)
         self._has_read_uuids = agent.is_running or agent.uuids.read_now(self._wait)
         reason = self._try_to_claim_data()
         if not reason:

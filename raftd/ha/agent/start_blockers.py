@@ -156,7 +156,7 @@ class StartBlockers:
         """Update `in_files` and `foreign_disks`. Read the units again if they have changed."""
         can_catch_up = self._is_outdated and not self._host.programs.is_busy
         if can_catch_up or self._generation != self._runner.generation:
-            self._read_units(wait)
+            self.read_units(wait)
         self._missing.poll(self._host.now(), lambda: self._find_missing(self._programs))
         if self._host.now() >= self._poll_at:
             self._poll_at = self._host.now() + POLL_S
@@ -183,7 +183,7 @@ class StartBlockers:
         devices = self._runner.storage.devices
         return missing + [f"the device {path}" for path in devices if files.lacks_device(path)]
 
-    def _read_units(self, wait: Wait) -> None:
+    def read_units(self, wait: Wait) -> None:
         """Find the units, programs, mounts and links that the set needs for a start."""
         runner = self._runner
         generation = runner.generation

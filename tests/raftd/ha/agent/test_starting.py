@@ -157,6 +157,18 @@ def test_an_address_that_is_discovered_during_the_claim_is_locked_before_the_sta
     assert not world.has_done("open guard")
 
 
+def test_a_hazard_that_is_discovered_during_the_claim_is_recorded_before_the_start(
+    new_standby, monkeypatch
+):
+    host = new_standby(disk=True)
+    world = host.world
+    host.has_mount = False  # The unit file was edited, and systemd was not reloaded.
+    monkeypatch.setattr(start_blockers, "foreign_disks", lambda *_: {UNIT})
+    world.nodes.revoke_first()
+    world.run_until(lambda: world.has_done("open guard"))
+    assert world.record().claim.in_use == (UNIT,)
+
+
 def test_a_hazard_in_the_unit_files_vetoes_a_host_before_it_joins_the_queue(new_host, monkeypatch):
     host = new_host()
     world = host.world
