@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from base64 import b64encode
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -199,7 +200,11 @@ async def test_a_lock_belongs_to_the_oldest_of_its_keys(socket: Socket, node: Fa
     assert [each["lock"] for each in every] == [lock, lock, b64encode(b"l/1").decode()]
 
 
-async def test_a_refused_lock_neither_opens_nor_resumes_a_session(socket: Socket) -> None:
+async def test_a_refused_lock_neither_opens_nor_resumes_a_session(
+    socket: Socket, node: FakeNode
+) -> None:
+    node.lag = SimpleNamespace(is_stuck=False)
+
     async def send(*_: Any, **__: Any) -> None:
         pytest.fail("a session was opened")
 
