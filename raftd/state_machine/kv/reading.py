@@ -135,16 +135,21 @@ def _rows_at(
 ) -> Iterator[Row]:
     """Yield the versions that were current after `event`, in the order of the keys."""
     inner = cursor.connection.cursor()
+    no_item = "NULL, NULL, NULL, NULL, NULL, NULL"
+    item_keys = keys.replace("key", "items.key")
     heads = cursor.execute(
-        f"SELECT key, event FROM deletions WHERE {keys} AND event > ?"  # noqa: S608
-        f" UNION ALL SELECT key, event FROM items WHERE {keys} AND created <= ? ORDER BY 1, 2",
+        f"SELECT key, event, {no_item} FROM deletions WHERE {keys} AND event > ?"  # noqa: S608
+        f" UNION ALL SELECT items.key, event, {_ITEM} {_NOW}"
+        f" WHERE {item_keys} AND items.created <= ? ORDER BY 1, 2",
         (*limits, event, *limits, revision_of(event)),
     )
     last = None
-    for key, head in heads:
+    for head in heads:
+        key, head_event = head[:2]
         if key == last:
             continue  # it was recreated: only the first deletion after `event` counts
         last = key
-        row = inner.execute(_BACK, (head, event)).fetchone()
+        is_unchanged = head_event <= event  # like most keys, which then need no further query
+        row = head[2:] if is_unchanged else inner.execute(_BACK, (head_event, event)).fetchone()
         if row is not None:
             yield row

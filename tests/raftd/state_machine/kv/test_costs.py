@@ -5,9 +5,10 @@ from contextlib import closing
 
 import pytest
 
-from raftd.state_machine.kv import history
-from raftd.state_machine.kv.commands import Compare, Delete, OnBehalf, Put, Trim, Txn
-from raftd.state_machine.kv.queries import Following, History
+from raftd.state_machine.kv import history, reading
+from raftd.state_machine.kv.commands import Compare, Delete, OnBehalf, Put, Range, Trim, Txn
+from raftd.state_machine.kv.queries import Following, History, ReadAt
+from raftd.state_machine.kv.schema import last_event_id
 from raftd.state_machine.sqlite import SqliteState
 from tests.raftd.state_machine.kv.store import run
 
@@ -97,3 +98,12 @@ def test_a_transaction_reads_each_lock_once_and_not_too_many(store, monkeypatch)
     assert once.failed == (tuple(range(1, 1000)),)
     assert refused.code == "reads-too-much"
     assert released.failed == ((),)
+
+
+def test_a_page_of_the_past_costs_little_more_than_one_of_the_present(store):
+    for first in range(0, 2000, 100):
+        run(store, Txn((), tuple(Put(b"p/%04d" % n, b"") for n in range(first, first + 100))))
+    page = Range(b"p/", limit=500, after=b"p/0500")
+    past = ReadAt(False, ((last_event_id(store.last_applied), page),))
+    run(store, Put(b"p/0600", b"new"), Delete(b"p/0601"))
+    assert steps(store, reading.read_at, past, 0) < 2.5 * steps(store, reading.range_, page, 0)
