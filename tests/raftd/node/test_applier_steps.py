@@ -10,6 +10,7 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from raftd.node.applying.applier import RETRY_INTERVAL, Applier
+from raftd.node.health import Health
 from raftd.raft.log import EntryType, Log
 from raftd.state_machine import features, formats, state_hash
 from raftd.state_machine.state_machine import StateLost
@@ -212,3 +213,26 @@ async def test_applied_entries_are_flushed_although_the_disk_was_full():
             await node.advance(index)
             await trio.sleep(2 * RETRY_INTERVAL)
         assert node.names == ["apply", "flush", "flush", "apply", "flush"]
+
+
+@pytest.mark.parametrize("in_memory", [True, False])
+@pytest.mark.parametrize("reason", [None, "sessions", "slow disk"])
+async def test_threads_apply_and_flush_if_the_loop_must_not_wait(monkeypatch, reason, in_memory):
+    in_threads = []
+
+    async def run(function, *arguments):
+        before = len(node.calls)
+        result = function(*arguments)
+        in_threads.extend(node.names[before:])
+        return result
+
+    monkeypatch.setattr(Health, "is_quick", reason != "slow disk")
+    async with applying(in_memory=in_memory) as node:
+        node.applier.no_sessions_at = -1 if reason == "sessions" else 0
+        node.core.scheduler.run = run
+        node.wants_flush = True
+        await node.advance(2)
+        await trio.sleep(RETRY_INTERVAL)
+        reads = [] if in_memory else ["read"]
+        assert node.names == [*reads, "apply", "flush"]
+        assert in_threads == (reads if reason is None else node.names)
