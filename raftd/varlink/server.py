@@ -69,7 +69,9 @@ async def serve(
     server = _Server(scheduler, handlers, limits or Limits(), owner_of)
     try:
         async with trio.open_nursery() as nursery:
-            await nursery.start(server.run_connections)
+            # A cancelled `start` would wait for this task, which only `server.stop` ends.
+            with trio.CancelScope(shield=True):
+                await nursery.start(server.run_connections)
             try:
                 logger.info("serving %s", socket_path)
                 task_status.started()

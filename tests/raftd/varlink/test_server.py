@@ -198,6 +198,37 @@ async def test_clients_can_connect_when_it_has_started(
     assert is_gone(path)
 
 
+@pytest.mark.parametrize("checkpoints", range(6))
+async def test_it_stops_if_the_node_fails_at_any_step_of_the_start(
+    scheduler: Scheduler, path: Path, node: FakeNode, checkpoints: int, monkeypatch
+) -> None:
+    servers = []
+
+    def create(*arguments):
+        servers.append(_Server(*arguments))
+        return servers[0]
+
+    monkeypatch.setattr("raftd.varlink.server._Server", create)
+    ended = trio.Event()
+    scope = trio.CancelScope()
+
+    async def run():
+        with scope:
+            await serve(scheduler, path, handlers_of(node))
+        ended.set()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(run)
+        for _ in range(checkpoints):
+            await trio.lowlevel.checkpoint()
+        scope.cancel()
+        await trio.sleep(60)
+        has_ended = ended.is_set()
+        servers[0].stop()  # Otherwise a failure would hang.
+    assert has_ended
+    assert is_gone(path)
+
+
 async def test_an_unknown_group_is_refused(
     scheduler: Scheduler, path: Path, node: FakeNode
 ) -> None:
