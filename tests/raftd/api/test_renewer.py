@@ -74,9 +74,10 @@ async def test_each_session_is_renewed_on_its_own_path_from_the_time_of_sending(
     assert direct.until_ms / 1000 == pytest.approx(direct_sent + 15, abs=0.05)
 
 
-async def test_direct_leases_that_are_almost_due_join_a_renewal(node):
+@pytest.mark.parametrize("delay", [0.1, 0.25])
+async def test_direct_leases_that_are_almost_due_join_a_renewal(node, delay):
     node.begin(1, 3)
-    await trio.sleep(0.1)
+    await trio.sleep(delay)
     node.begin(2, 3)
     node.begin(3)
     await trio.sleep(1.4)

@@ -1,6 +1,7 @@
 """When a write is submitted, and how the log or a snapshot decides its outcome."""
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -184,3 +185,14 @@ async def test_a_lookup_holds_later_writes_back_and_counts_only_for_its_own(lead
     await trio.sleep(0.01)
     assert leader.batches == ["ab", "c"]
     assert [keys for _, keys in leader.arguments("screen")] == [None, "keys", None]
+
+
+async def test_a_follower_keeps_its_writes_until_it_has_a_leader_and_room_for_a_batch(leader):
+    leader.state.role = Role.FOLLOWER
+    leader.writes._batches.send = leader.function("send")
+    for name, has_room in ((None, True), ("n2", False), ("n2", True)):
+        assert not leader.calls
+        leader.state.leader = name
+        leader.writes._batches.has_room = Mock(return_value=has_room)
+        await leader.propose("a")
+    assert [(name, len(batch)) for name, batch in leader.arguments("send")] == [("n2", 3)]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from raftd.raft.changes import RemoveMember, target
 from raftd.raft.configuration import Configuration, MemberKeys, Token
 from raftd.raft.key_changes import NewToken, SetCertificates, UseToken, changed
 from raftd.raft.refusals import ChangeRefused
@@ -43,3 +44,17 @@ def test_a_member_that_has_joined_gets_no_new_token() -> None:
     members = cluster_with(MemberKeys((b"first",), TOKEN))
     with pytest.raises(ChangeRefused, match="n2 has already joined"):
         changed(members, NewToken("n2", Token(b"newer hash", made_ms=1)))
+
+
+@pytest.mark.parametrize("is_voter", [False, True])
+def test_a_removed_member_leaves_no_certificate_and_no_other_trace(is_voter) -> None:
+    alone = Configuration(("n1",), addresses={"n1": "x://1"}, own_keys={"n1": MemberKeys((b"1",))})
+    members = Configuration(
+        voters=("n1", "n2") if is_voter else ("n1",),
+        learners=() if is_voter else ("n2",),
+        addresses={**alone.addresses, "n2": "x://2"},
+        since={"n2": 5},
+        promotions={} if is_voter else {"n2": ""},
+        own_keys={**alone.keys, "n2": MemberKeys((b"2",))},
+    )
+    assert target(members, RemoveMember("n2"), 9) == alone

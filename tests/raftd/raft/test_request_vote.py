@@ -374,3 +374,28 @@ def test_messages_from_the_server_itself_or_from_non_members_do_no_harm(
                 network.inject("stranger", "n1", response)
     assert network["n1"].state.current_term == term
     assert (network["n1"].state.role is Role.LEADER) is (role is Role.LEADER)
+
+
+# ---- two servers that campaign at the same time
+
+
+@pytest.mark.parametrize(
+    ("rival", "last_index", "yields"), [("n1", 1, True), ("n3", 1, False), ("n3", 2, True)]
+)
+def test_the_pre_candidate_that_ranks_second_yields_once_in_a_term(rival, last_index, yields):
+    network = Network(THREE, logs={"n2": [1]}, terms={"n2": 1})
+    state = network["n2"].state
+    for role in (Role.FOLLOWER if yields else Role.PRE_CANDIDATE, Role.PRE_CANDIDATE):
+        network.tick("n2")
+        network.inject(rival, "n2", rpcs.vote(2, last_index, 1, pre_vote=True))
+        assert state.role is role
+
+
+def test_a_follower_that_grants_a_pre_vote_waits_a_moment_once_in_a_term():
+    network = in_role(Role.FOLLOWER)
+    state = network["n1"].state
+    moment = network.settings.heartbeat_interval
+    for before, after in ((2 * moment, 2 * moment), (moment / 2, moment), (moment / 2, moment / 2)):
+        state.election_deadline = network.now + before
+        assert granted(network, rpcs.vote(2, pre_vote=True))
+        assert state.election_deadline == network.now + after

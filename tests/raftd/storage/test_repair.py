@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import shutil
 from collections.abc import Callable
 from contextlib import closing
@@ -14,7 +15,13 @@ from raftd.offline.repair import Cut, Irreparable, Plan, SetAside, apply_plan, m
 from raftd.offline.stopped import Stopped
 from raftd.raft.persistent import HardState
 from raftd.storage.directory import node_in
-from raftd.storage.disk import DirectoryDamaged, DirectoryMismatch, RealFiles, StorageError
+from raftd.storage.disk import (
+    DirectoryDamaged,
+    DirectoryMismatch,
+    DiskFull,
+    RealFiles,
+    StorageError,
+)
 from raftd.storage.files import PRIVATE
 from raftd.storage.hard_state import SLOT_OFFSETS
 from raftd.storage.opening import DirectoryContents
@@ -422,3 +429,20 @@ def test_a_repair_keeps_the_entries_before_the_corrupt_frame(tmp_path: Path) -> 
         info = disk.segments()[1]
     flip(segment(tmp_path, 1), info.used_bytes - 100)
     assert repair(tmp_path).lost == (info.last_index - 9, LAST)
+
+
+def test_a_repair_without_space_for_its_copies_reports_a_full_disk_and_changes_nothing(tmp_path):
+    def fail(*_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    path = tmp_path / "data"
+    make(path)
+    flip(segment(path, -1), 700)
+    before = segment(path, -1).read_bytes()
+    plan = plan_of(path)
+    with Stopped(WithoutSync(), path) as stopped:
+        stopped.files.pwrite = fail
+        with pytest.raises(DiskFull):
+            apply_plan(stopped, plan, path / "aside")
+    assert segment(path, -1).read_bytes() == before
+    assert plan_of(path) == plan
