@@ -217,6 +217,7 @@ def test_a_holder_keeps_its_set_although_its_next_start_would_be_refused(new_hol
     host.world.run(1.5)
     assert is_in(host, State.RUNNING)
     assert sum("next start will be refused" in line for line in host.said) == 1
+    assert any("next start will be refused" in str(written) for written in host.world.reports())
 
 
 def test_a_refused_agent_continues_in_maintenance_mode_so_that_the_set_can_be_resumed(new_holder):

@@ -297,3 +297,17 @@ def test_an_accepted_risk_outlasts_the_last_agent_but_the_history_and_the_hosts_
         queue.put(key, "")
     retired(queue).drop()
     assert queue.keys("raftd/") == [NEEDS]
+
+
+@pytest.mark.parametrize(
+    ("needs", "is_unrecorded"),
+    [({}, True), ({"accepted": ["local-data"]}, False), ({"local_data": ["/var/lib/app"]}, False)],
+)
+def test_local_data_delays_a_move_only_until_it_is_recorded_or_accepted(
+    queue, needs, is_unrecorded
+):
+    queue.put(NEEDS, json.dumps(needs))
+    recorded, _ = recorded_set(queue, Setup())
+    recorded._own.sees_data = True
+    assert recorded.confirm()
+    assert recorded.has_unrecorded_data == is_unrecorded

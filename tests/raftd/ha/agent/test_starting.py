@@ -94,6 +94,7 @@ def test_a_standby_reports_itself_and_starts_as_soon_as_the_holder_has_left(new_
     world.edit_record(lambda record: record.released())
     world.nodes.revoke_first()
     world.run_until(lambda: is_in(host, State.RUNNING), 0.6)
+    world.run(1.5)
     assert world.record().claim.in_use == (MOUNT,)
     assert not world.has_done(run_notes.RUN_NOTES)
 

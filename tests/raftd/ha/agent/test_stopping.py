@@ -72,6 +72,25 @@ def test_a_move_stops_the_set_and_releases_the_claim_before_the_lock(new_holder)
     assert world.turns.taken == set()
 
 
+def test_a_move_keeps_its_reason_if_the_agent_exits_during_the_stop(new_holder):
+    host = new_holder()
+    world = host.world
+    world.before("close guard", host.stop_elect)
+    move_request(world, "node2")
+    world.run_until(lambda: host.process.has_ended)
+    assert last_move(world) == ("", "node1", services.WAS_MOVED)
+
+
+def test_a_move_whose_release_of_the_lock_is_delayed_dequeues_no_standby(new_holder):
+    host = new_holder()
+    world = host.world
+    world.nodes.failing = {"Revoke"}
+    move_request(world, "node2")
+    world.run_until(lambda: is_in(host, State.JOINING))
+    world.run(0.3)
+    assert world.nodes.order() == ["node1", "node2"]
+
+
 def test_a_drained_host_waits_for_its_turn_and_keeps_the_fence_until_the_stop(new_holder):
     host = new_holder(FENCED)
     world = host.world

@@ -434,6 +434,18 @@ def test_each_wait_feeds_the_watchdog_once_the_agent_is_ready(host):
         assert host.watchdog_s
 
 
+def test_addresses_delay_the_watchdog_only_if_their_lease_is_direct(host):
+    tenure = host.new_process(units=(ADDRESS,))
+    tenure.join("waits").token = 1
+    tenure.renew()
+    tenure.open_guard()
+    tenure.become_ready()
+    assert host.watchdog_s == tenure.margins.ttl_s * 1.25
+    tenure.place.is_direct = False
+    tenure.feed()
+    assert host.watchdog_s == WATCHDOG_S * tenure.margins.tick_s
+
+
 def test_a_short_ttl_shortens_the_waits_and_a_pause_publishes_renewals(host):
     tenure = host.holder(FAST)
     assert tenure.keep_alive() == FAST.tick_s / 2

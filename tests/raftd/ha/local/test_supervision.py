@@ -176,7 +176,7 @@ def test_a_discovery_during_which_the_disk_hangs_is_repeated_and_changes_no_guar
 
 def test_a_mount_that_an_edit_has_removed_is_noticed_without_a_reload(new_host):
     host = new_host(*WITH_PART, f"{APP} pulls {MOUNT}", "job.service part_of app.service")
-    host.facts.add(f"job.service pulls {MOUNT}")
+    host.facts |= {f"job.service pulls {MOUNT}", f"{APP} pulls b.mount"}
     runner = host.find_set()
     assert not runner.has_lost_a_mount
     host.facts.remove(f"{APP} pulls {MOUNT}")
@@ -369,6 +369,15 @@ def test_the_control_group_of_a_running_unit_is_remembered_after_its_stop(new_ho
         assert runner.members[0].group == group
     host.pids["second"] = [7]
     assert runner.remaining() == [APP]
+
+
+def test_an_elected_unit_must_run_even_if_a_socket_can_start_it(new_host):
+    host = new_host(f"{APP} is active")
+    host.properties[APP] = {"triggered_by": ("app.socket",)}
+    runner = host.find_set()
+    host.facts -= active(APP)
+    runner.update(nothing)
+    assert runner.root in runner.needed
 
 
 def test_a_slice_counts_as_started_only_by_its_processes(new_host):
