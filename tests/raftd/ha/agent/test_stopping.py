@@ -225,6 +225,17 @@ def test_a_busy_mount_keeps_the_lock_and_is_reported_with_its_users(new_holder):
     assert (world.record().claim.in_use, world.nodes.order()) == ((), ["node2"])
 
 
+def test_a_partitioned_host_does_not_wait_for_a_write_while_its_mount_is_busy(new_holder):
+    host = new_holder(disk=True, is_busy=True)
+    world = host.world
+    host.cut()
+    world.run_until(lambda: world.has_done("close guard"), 15)
+    world.actions.clear()
+    world.run(STUCK_S + 2)
+    assert any(line.startswith(QueueStatus.STUCK) for line in host.said)
+    assert not world.has_done("Txn")
+
+
 def test_a_partitioned_host_stops_and_kills_its_set_exactly_at_the_deadlines(new_holder):
     host = new_holder(check=CHECK._replace(timeout_s=1000), stop_s=1000, check_status=0)
     world = host.world
