@@ -16,7 +16,8 @@ from raftd.daemon.formats import prepare
 from raftd.daemon.reserve import Reserve
 from raftd.errors import NoSuchState
 from raftd.node.applying import restoring
-from raftd.offline.migration import KEPT, KEYS, migrate
+from raftd.offline.migration import KEPT, KEYS, _Migration, migrate
+from raftd.raft.configuration import Configuration
 from raftd.state_machine import database, features, formats, sqlite
 from raftd.state_machine.kv import commands, queries
 from raftd.state_machine.kv.tables import KeyValueTables
@@ -312,3 +313,13 @@ def test_a_migration_limits_the_write_ahead_log_of_the_rebuilt_state(tmp_path, m
     monkeypatch.setattr(SqliteState, "checkpoint", checkpoint := Mock())
     migrate(tmp_path / "node1")
     checkpoint.assert_called_with(alone=True)
+
+
+def test_the_snapshot_of_a_migration_has_the_members_at_its_last_entry():
+    initial, applied, later = (Configuration((name,)) for name in ("n1", "n2", "n3"))
+    found = Mock()
+    found.snapshot.configuration = initial
+    found.recovery.log.configurations = [(5, applied), (9, later)]
+    for index, members in ((4, initial), (5, applied), (8, applied)):
+        machine = Mock(last_applied=index)
+        assert _Migration._describe(Mock(_found=found), machine).configuration == members

@@ -236,3 +236,15 @@ async def test_threads_apply_and_flush_if_the_loop_must_not_wait(monkeypatch, re
         reads = [] if in_memory else ["read"]
         assert node.names == [*reads, "apply", "flush"]
         assert in_threads == (reads if reason is None else node.names)
+
+
+@pytest.mark.parametrize(
+    ("error", "event"),
+    [(FULL, "disk-full"), (OSError(ENOSPC, "no space"), "disk-full"), (OSError(EBUSY, "busy"), "")],
+)
+async def test_only_a_lack_of_space_is_logged_as_the_event_of_a_full_disk(error, event):
+    async with applying(in_memory=False) as node:
+        node.core.health.set_state_problem = node.function("problem")
+        node.errors["apply"] = [error]
+        await node.advance(2)
+        assert node.arguments("problem") == [(str(error), event)]

@@ -133,3 +133,10 @@ async def test_routine_verifications_continue_after_an_error(node):
     node.corrupt.add("b")
     await trio.sleep(monitor.INTERVAL_S)
     assert node.names[-1] == "repaired"
+
+
+async def test_damage_that_a_read_finds_is_reported_even_if_no_verification_succeeds(node):
+    node.errors["a"] = [OSError(EIO, "unreadable")] * 5
+    node.read("a")
+    await trio.sleep(0.1)
+    assert list(node.health.damage) == [Path("a")]

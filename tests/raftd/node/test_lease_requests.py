@@ -242,3 +242,12 @@ async def test_a_lease_is_not_gone_before_the_leader_has_applied_the_read_index(
     assert not response.is_done
     await leader.apply(DIRECT, granted)
     assert response.result() == KeepAliveResponse((missing.id,), ())
+
+
+async def test_a_former_leader_neither_ends_nor_renews_a_lease(leader):
+    leader.leases._times.overdue = Mock(return_value=[SHORT])
+    leader.role = Role.FOLLOWER
+    await trio.sleep(2)
+    assert not leader.appended
+    with pytest.raises(NoQuorum):
+        await leader.leases.handle_keep_alive(KeepAliveRequest((SHORT.id,), 1000))

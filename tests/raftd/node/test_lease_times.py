@@ -149,3 +149,10 @@ def test_only_a_short_lease_with_an_assigned_id_is_alive_without_a_lookup() -> N
     times = counting(SHORT, LONG, chosen, direct)
     assert [id_ for id_ in range(10) if times.is_alive(id_)] == [SHORT.id]
     assert first_overdue(times, 101.0) == (112.0, [SHORT, chosen])
+
+
+def test_the_times_of_leases_that_have_ended_or_never_existed_are_dropped() -> None:
+    times = counting(SHORT, LONG)
+    times.renew([99], 101.0)
+    times.learn(found(LONG), 102.0)
+    assert [*times._renewed] == [LONG.id]

@@ -85,6 +85,7 @@ def test_the_advice_for_a_corrupt_snapshot_leads_to_a_restored_node(
     info = backup.verify(file)
     assert info.is_marked_stale
     assert (info.last_included_index, info.members) == (SAVED, MEMBERS)
+    assert "unknown; pass --members" not in saved.stdout
     restored = raftd("restore", file, "--config", configuration(tmp_path, "n1"))
     assert "is a stale backup" in restored.stderr
     assert int(value(tmp_path / "new" / "n1", b"key5")) == SAVED

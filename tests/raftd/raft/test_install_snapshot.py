@@ -258,3 +258,14 @@ def test_an_old_snapshot_never_replaces_a_newer_one() -> None:
     network.release("n1")
     assert network["n1"].durable.snapshot.last_included_index == 9
     assert network["n1"].state.configurations == [(9, MEMBERS)]
+
+
+def test_a_response_to_a_chunk_shows_that_the_follower_is_reachable() -> None:
+    network = in_role(Role.LEADER)
+    state = network["n1"].state
+    progress = state.progress["n2"]
+    progress.answers = False
+    progress.last_contact = network.now - 1
+    network.inject("n2", "n1", InstallSnapshotResponse(state.current_term, 1, 0, 900, False))
+    assert progress.answers
+    assert (progress.last_contact, progress.acknowledged_id) == (network.now, 900)

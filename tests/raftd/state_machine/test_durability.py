@@ -196,3 +196,13 @@ def test_a_snapshot_is_synced_as_it_grows_and_stops_after_a_failed_sync(tmp_path
         assert syncer() == (size == 30)
     assert synced == [10, 20, 30]
     assert copies.SnapshotSyncer(path, lambda: True)()
+
+
+def test_the_write_ahead_log_shrinks_to_a_lower_limit(tmp_path):
+    with closing(SqliteState(tmp_path)) as store:
+        fill(store, 300, size=1000)
+        wal = tmp_path / "kv.db-wal"
+        assert wal.stat().st_size > 300_000
+        store.limit_checkpoints(100_000)
+        store.checkpoint(alone=True)
+        assert wal.stat().st_size <= 100_000

@@ -5,6 +5,7 @@ from collections import Counter
 from contextlib import closing
 
 import pytest
+from msgspec.structs import replace
 
 from raftd.state_machine import features
 from raftd.state_machine.kv import commands, queries, reading, tables, transacting
@@ -117,3 +118,37 @@ def test_an_answer_for_several_keys_ends_when_it_is_large(tmp_path):
         for read in (store.read_now, store.read, store.read_now):
             found = queries.decode_rows(read(query))
             assert found.rows == [(b"a", half, 1, 1, 1, 0), None, (b"a", half, 1, 1, 1, 0)]
+
+
+@pytest.mark.parametrize(
+    ("part", "change"),
+    [
+        ("put", {"previous": True}),
+        ("put", {"keep_value": True}),
+        ("put", {"keep_lease": True}),
+        ("put", {"lease": -1}),
+        ("put", {"lease": 2**63}),
+        ("put", {"key": b""}),
+        ("put", {"key": bytes(1 << 20)}),
+        ("condition", {"subject": "value"}),
+        ("condition", {"sign": ">"}),
+        ("condition", {"operand": b"1"}),
+        ("condition", {"operand": -1}),
+        ("condition", {"operand": 2**63}),
+        ("condition", {"end": b"z"}),
+        ("condition", {"key": transacting.HIDDEN}),
+        ("get", {"keys_only": True}),
+    ],
+)
+def test_each_option_excludes_a_transaction_from_the_short_path(part, change):
+    def is_short(condition, put, get):
+        return transacting.is_compare_and_put(Transaction((condition,), (put,), (get,)))
+
+    parts = {
+        "condition": Condition(b"k", b"", "version", "=", 1),
+        "put": Assign(b"k", b""),
+        "get": Select(b"k"),
+    }
+    assert is_short(**parts)
+    parts[part] = replace(parts[part], **change)
+    assert not is_short(**parts)
