@@ -48,6 +48,8 @@ class HistoryPage:
 
     events: tuple[Event, ...]
     more: bool
+    trimmed: int
+    """The history is complete after this revision."""
 
 
 def put(key: Text, value: Text, lease: LeaseOf | None) -> Call[Written]:
@@ -239,7 +241,7 @@ def _keys(reply: Parameters) -> KeysPage:
 
 
 def _history_page(reply: Parameters) -> HistoryPage:
-    return HistoryPage(_events(reply), reply["more"] is True)
+    return HistoryPage(_events(reply), reply["more"] is True, int(reply["trimmed"]))
 
 
 def _change(reply: Parameters) -> Change:

@@ -72,13 +72,13 @@ def history(
 
     The current version of a key is always available. Older versions are retained for
     limits.history_days, or up to limits.history_bytes; see raftd.toml(5). Exits with status 5 if no
-    change of KEY is recorded.
+    change of KEY is recorded, or if the history is trimmed while it is being read.
     """
     name = arguments.argument(key, "KEY", base64=base64)
     prefix = prefix or name.endswith(b"/")
     limit = _DEFAULT_COUNT if count is None else count
     shown = 0
-    for events in keys.event_pages(connection, name, prefix=prefix, limit=limit):
+    for events in keys.event_pages(connection, name, prefix=prefix, limit=limit, complete=True):
         before = _previous_values(connection, events) if patch else [None] * len(events)
         if connection.json:
             for event, old in zip(events, before, strict=True):
@@ -266,10 +266,18 @@ def _differences(printer: Printer, event: Event, before: bytes | None) -> list[s
     old = before or b""
     new = event.value or b""
     try:
-        lines = list(
-            unified_diff(old.decode().splitlines(), new.decode().splitlines(), lineterm="")
-        )[2:]
+        lines = list(unified_diff(_lines(old), _lines(new), lineterm=""))[2:]
     except UnicodeDecodeError:
         return [f"  (not text: {formats.size(len(old))} before, {formats.size(len(new))} now)"]
+    if old and new and old.endswith(b"\n") != new.endswith(b"\n"):
+        change = "added" if new.endswith(b"\n") else "removed"
+        lines.append(f"  (the final newline was {change})")
     looks = {"+": "good", "-": "bad", "@": "faint"}
     return [printer.paint(clean(line), looks.get(line[0], "")) for line in lines]
+
+
+def _lines(value: bytes) -> list[str]:
+    """Split text only at newlines, so that a diff shows all other control characters."""
+    if not value:
+        return []
+    return value.decode().removesuffix("\n").split("\n")

@@ -9,6 +9,8 @@ from raftd.client.history import HistoryPager
 from raftd.client.paging import Keys
 from raftd.client.protocol import KV
 from raftd.client.values import Event, Item, Text
+from raftd.ha.base.exit_codes import ExitCode
+from raftd.ha.base.failure import Failure
 from raftd.ha.cluster.call_errors import as_failure
 from raftd.ha.cluster.connection import NodeConnection
 
@@ -44,14 +46,28 @@ def event_pages(
     prefix: bool = False,
     limit: int | None = None,
     stale: bool = False,
+    complete: bool = False,
 ) -> Iterator[tuple[Event, ...]]:
-    """Yield the changes of a key or a prefix page by page, newest first. Raises Failure."""
+    """Yield the changes of a key or a prefix page by page, newest first. Raises Failure.
+
+    With `complete`, it is a failure if a trim may have removed changes before they were read."""
     pager = HistoryPager(key, prefix=prefix, before=None, limit=limit, stale=stale)
+    first_trimmed = None
     while (call := pager.next_call()) is not None:
         with as_failure():
-            page = pager.take(connection.do(call))
-        if page:
-            yield page
+            page = connection.do(call)
+            events = pager.take(page)
+        if events:
+            yield events
+        if first_trimmed is None:
+            first_trimmed = page.trimmed
+        has_reached_trim = not page.more or events[-1].revision <= page.trimmed
+        if complete and page.trimmed > first_trimmed and has_reached_trim:
+            raise Failure(
+                f"the history up to revision {page.trimmed} was trimmed while it was being read, so"
+                " this list may lack changes up to that revision",
+                ExitCode.NOT_FOUND,
+            )
 
 
 def trim(revision: int, step_timeout_ms: int) -> Call[None]:

@@ -222,7 +222,9 @@ def test_an_undrain_on_the_partitioned_host_warns_about_an_unseen_request(
 
 
 def test_explain_reports_that_its_records_may_be_outdated(raftctl, fake_node, cluster):
-    fake_node.answers.update(GetEvents={"records": []}, History={"events": [], "more": False})
+    fake_node.answers.update(
+        GetEvents={"records": []}, History={"events": [], "more": False, "trimmed": 0}
+    )
     assert "whether it still runs on node1" in raftctl("explain", "app").text
     cluster.status |= {"writable": False, "reason": "no quorum"}
     explanation = raftctl("explain", "app").text

@@ -28,6 +28,7 @@ def serve(daemon, *changes):
         return {
             "events": [{"created": 1, "version": 1, "uid": 0} | e for e in found],
             "more": False,
+            "trimmed": 0,
         }
 
     claim = {"lock": canned.base64(LOCK.encode()), "process": canned.base64(b"runs"), "lease": 1}

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import json
+import random
+import re
+from itertools import pairwise
 from typing import Any
 
 import pytest
@@ -91,6 +94,18 @@ def test_patch_reports_binary_and_trimmed_values(daemon: FakeDaemon, raftctl: Ra
     assert raftctl("kv", "history", "-p", "k").code == 4
 
 
+def test_patch_shows_every_change_of_a_text(daemon: FakeDaemon, raftctl: Raftctl) -> None:
+    rng = random.Random(1)
+    pieces = ["a", "\n", "\n", "\r", "\r\n", "\x0b", "\x0c", "\x85", "\u2028"]
+    values = ["".join(rng.choices(pieces, k=rng.randrange(3))).encode() for _ in range(300)]
+    events = [event(number, value, number) for number, value in enumerate(values, start=1)]
+    daemon.answers["History"]["events"] = events[::-1]
+    text = raftctl("kv", "history", "-p", "-n", "300", "app/mode").text
+    diffs = re.split(r"(?m)^.* app/mode\n", text)[:0:-1]
+    assert [bool(diff) for diff in diffs] == [old != new for old, new in pairwise([b"", *values])]
+    assert text.replace("\n", "").isprintable()
+
+
 def test_a_remote_client_is_named(daemon: FakeDaemon, raftctl: Raftctl) -> None:
     daemon.answers["History"]["events"] = [event(9, b"", 1, uid=2**32 - 1, client="patroni")]
     assert "client:patroni@node1" in raftctl("kv", "history", "k").text
@@ -128,6 +143,23 @@ def test_a_deletion_by_a_lease_identifies_the_lease(daemon: FakeDaemon, raftctl:
     assert "  new            app/mode  v" in new
     found = json.loads(raftctl("kv", "history", "k", "-o", "json").text.splitlines()[0])
     assert (found["change"], found["lease"]) == ("deleted", 7)
+
+
+@pytest.mark.parametrize(
+    ("trimmed", "count", "code"),
+    [((500, 500), 9999, 0), ((0, 500), 9999, 5), ((0, 500), 1500, 0), ((0, 1800), 1500, 5)],
+)
+def test_a_trim_that_cuts_the_listing_short_is_an_error(
+    daemon: FakeDaemon, raftctl: Raftctl, trimmed: tuple[int, int], count: int, code: int
+) -> None:
+    def answer(asked: dict[str, Any]) -> Any:
+        boundary = trimmed["before" in asked]
+        left = range(asked.get("before", 3001) - 1, boundary, -1)
+        events = [event(number, b"", 2) for number in left[: asked["limit"]]]
+        return {"events": events, "more": len(left) > len(events), "trimmed": boundary}
+
+    daemon.answers["History"] = answer
+    assert raftctl("kv", "history", "app/", "-n", str(count), "-o", "json").code == code
 
 
 def test_a_long_history_is_read_in_pages(daemon: FakeDaemon, raftctl: Raftctl) -> None:
