@@ -371,7 +371,7 @@ class Lock(Session):
 
     @property
     def token(self) -> int:
-        """The fencing token, which is larger than that of every earlier holder.
+        """The fencing token. If the lock allows one holder, it exceeds all earlier holders' tokens.
 
         Pass it to any resource that can reject an outdated token. In a transaction, use
         Compare(name, held=token).

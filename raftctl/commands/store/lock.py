@@ -25,11 +25,11 @@ from raftd.ha.base.failure import Failure
 from raftd.ha.base.text import clean
 from raftd.ha.cluster import call_errors, discovery
 
-_NOTES = """COMMAND receives a fencing token in RAFTD_LOCK_TOKEN. Each later holder gets a
-larger token. Pass the token to any resource that can reject an outdated one,
-such as `kv put --held`. The token is the only protection in two cases: if
-raftctl is frozen (SIGSTOP) while another host acquires the lock, or if raftctl
-is killed and child processes of COMMAND keep running.
+_NOTES = """COMMAND receives a fencing token in RAFTD_LOCK_TOKEN. Without --max, each later
+holder gets a larger token. Pass the token to any resource that can reject an
+outdated one, such as `kv put --held`. The token is the only protection in two
+cases: if raftctl is frozen (SIGSTOP) while another host acquires the lock, or
+if raftctl is killed and child processes of COMMAND keep running.
 
 Put sudo before raftctl, not in COMMAND: only root can stop root's processes."""
 
