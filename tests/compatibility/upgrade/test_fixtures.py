@@ -292,6 +292,15 @@ def test_only_a_state_in_the_old_format_outlives_the_mark_of_a_migration(
     assert keys_after_start(directory) == expected["keys"]
 
 
+def test_a_resumed_migration_keeps_its_archive(tmp_path):
+    expected, directory = unpack(f"{V0_1_0B}-skipped", tmp_path), tmp_path / "node1"
+    unmarked = (directory / "node-id").read_bytes()
+    migrate(directory)
+    (directory / "node-id").write_bytes(unmarked)
+    migrate(directory)
+    assert keys_in(directory / KEPT / KEYS) == expected["skipped"]
+
+
 def test_the_archive_of_skipped_commands_includes_the_snapshot(tmp_path):
     """No fixture has both, so this repeats a migration after it has taken its snapshot."""
     unpack(f"{V0_1_0B}-skipped", tmp_path)

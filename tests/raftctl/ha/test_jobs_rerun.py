@@ -115,6 +115,15 @@ def test_the_slower_of_two_hosts_with_permits_begins_no_period(raftctl, store, s
     assert starts(), "without a permit, a start is a regular one"
 
 
+def test_an_unused_permit_cancels_no_regular_run_after_the_extra_run(raftctl, starts, permit_file):
+    raftctl(*RERUN)
+    permit = permit_file.read_bytes()
+    assert starts()
+    permit_file.write_bytes(permit)
+    assert starts()
+    assert "extra" not in shown(raftctl)
+
+
 def test_a_timer_makes_the_regular_run_despite_a_permit(raftctl, starts, monkeypatch):
     raftctl(*RERUN)
     service = Service(monkeypatch)

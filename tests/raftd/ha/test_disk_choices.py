@@ -9,6 +9,7 @@ from raftd.ha.disk import choosing, directory, users
 from raftd.ha.disk import copy as copies
 from raftd.ha.disk.drbd import Drbd
 from raftd.ha.disk.store import Store
+from raftd.ha.local.files import Files
 from raftd.workloads import disk_rules as rules
 from raftd.workloads import disks, keys
 from raftd.workloads.disk_rules import View
@@ -154,6 +155,15 @@ def test_remove_keeps_the_metadata_of_another_disk_and_deletes_the_record_of_the
     host.outputs["read-dev-uuid"] = "another"
     choosing.remove(store, agree)
     assert (host.ran("wipe-md"), host.store.get(KEY)) == (False, None)
+
+
+def test_remove_changes_nothing_while_a_set_needs_the_disk(host, store, monkeypatch):
+    host.arrange(IN_SYNC, BOTH, IN_SYNC)
+    sets = {host.copy.mount: ["shop.service"]}
+    monkeypatch.setattr(Files, "sets_with", lambda _, unit: sets[unit])
+    with pytest.raises(Failure, match="would start without its data"):
+        choosing.remove(store, agree)
+    assert (host.current, host.commands) == (BOTH, [])
 
 
 def test_remove_keeps_the_report_of_a_node_with_a_longer_name(host, store):

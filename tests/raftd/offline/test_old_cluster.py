@@ -3,14 +3,26 @@
 from __future__ import annotations
 
 import json
+from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
 
 from raftd.offline import old_cluster
+from raftd.state_machine.kv import queries
+from raftd.state_machine.sqlite import SqliteState
 from raftd.wire import codec
 from raftd.workloads.keys import OLD_VOTERS
-from tests.raftd.offline.node import MEMBERS, cluster_id, configuration, plan_hash, raftd, value
+from tests.raftd.offline.node import (
+    MEMBERS,
+    add_lease,
+    cluster_id,
+    configuration,
+    plan_hash,
+    raftd,
+    reopen,
+    value,
+)
 from tests.raftd.offline.restoring import next_command, recover, restore, save
 
 REFUSAL = f"still responds (n2 at {MEMBERS['n2']}, n3 at {MEMBERS['n3']})"
@@ -33,6 +45,18 @@ def test_recover_accepts_a_minority_and_records_the_other_voters(directory, runn
     running_nodes.add("n2")
     recover(directory)
     assert recorded(directory) == MEMBERS | {"n1": ""}
+
+
+def test_the_old_voters_get_their_own_revision_before_the_ends_of_the_leases(directory, tmp_path):
+    add_lease(directory, b"first")
+    add_lease(directory, b"second")
+    recover(directory)
+    with closing(reopen(directory)) as disk, closing(SqliteState(tmp_path / "copy")) as state:
+        state.restore(disk.snapshot_file)
+        history = state.read(queries.encode(queries.History(b"", prefix=True)))
+    events = sorted(queries.decode_answer(history).events, key=lambda event: event.revision)[-3:]
+    assert [event.key for event in events] == [OLD_VOTERS.encode(), b"first", b"second"]
+    assert len({event.revision for event in events}) == 3
 
 
 def test_a_second_recovery_keeps_the_voters_of_the_first(directory):

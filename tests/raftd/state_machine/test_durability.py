@@ -8,6 +8,7 @@ import sqlite3
 import threading
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -73,6 +74,32 @@ def test_a_reader_that_needs_the_write_ahead_log_does_not_cause_one_checkpoint_a
     assert not store.wants_checkpoint()
     reader.close()
     store.close()
+
+
+def test_a_checkpoint_releases_the_space_of_a_large_write_ahead_log(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    limit = 1 << 16
+    monkeypatch.setattr(database, "_WAL_LIMIT", limit)
+    with closing(SqliteState(tmp_path)) as store:
+        fill(store, 100, size=1000)
+        store.checkpoint(False)
+        assert (tmp_path / "kv.db-wal").stat().st_size > limit
+        store.checkpoint(True)
+        assert (tmp_path / "kv.db-wal").stat().st_size <= limit
+
+
+def test_a_checkpoint_that_has_failed_is_still_due(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sqlite, "CHECKPOINT_BYTES", 1 << 18)
+    with closing(SqliteState(tmp_path)) as store:
+        fill_until_due(store)
+        full = OSError(errno.ENOSPC, "disk full")
+        monkeypatch.setattr(database, "checkpoint", Mock(side_effect=full))
+        with pytest.raises(OSError, match="disk full"):
+            store.checkpoint(False)
+        assert store.wants_checkpoint()
 
 
 def test_entries_are_applied_during_a_checkpoint(tmp_path: Path) -> None:

@@ -139,6 +139,7 @@ def ending(fields: object) -> bytes:
         {"cluster_id": "xy"},
         {"members": ["n1"]},
         {"members": {"n1": 5}},
+        {"members": {"n1": "tcp://127.0.0.1:1", "n2": 5}},
         {"more": 1},
         {"node": None},
     ],

@@ -402,3 +402,15 @@ def test_a_torn_seal_before_an_empty_segment_is_removed() -> None:
 )
 def test_any_other_torn_write_before_another_segment_is_corruption(torn, later) -> None:
     refused(with_torn_write(torn, *later), "a write is incomplete, but more segments follow")
+
+
+def test_the_new_incarnation_is_the_last_change_of_a_start() -> None:
+    files = node_with(entries(1, 3))
+    files.put(DATA / "snapshots" / "1.tmp", b"left over")
+    files.calls.clear()
+    open_disk(files)
+    assert {"unlink 1.tmp", "sync hard-state", "sync directory wal"} <= set(files.calls)
+    first = files.calls.index("create node-id.tmp")
+    *writes, last = files.calls[first:]
+    assert all("node-id" in call for call in writes), writes
+    assert last == f"sync directory {DATA.name}"

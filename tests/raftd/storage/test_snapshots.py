@@ -80,6 +80,15 @@ def test_a_snapshot_that_is_not_newer_is_removed(index: int) -> None:
     assert disk.last_index == 20
 
 
+def test_an_old_snapshot_loses_its_metadata_first_and_its_removal_is_synced() -> None:
+    files, disk = node()
+    for index in (3, 9):
+        disk.adopt_snapshot(put(files, disk, b"state"), metadata(index))
+    old = f"{3:016d}-1"
+    removal = [f"unlink {old}.meta", f"unlink {old}.snap", "sync directory snapshots"]
+    assert files.calls[-3:] == removal
+
+
 def test_a_snapshot_with_a_wrong_checksum_is_rejected() -> None:
     """Disk and log remain usable (pitfall 61)."""
     files, disk = node()

@@ -71,6 +71,17 @@ def test_a_reload_waits_for_its_turn_the_disk_the_node_and_the_notify_command(ne
     assert host.agent.notifications.failure == ""
 
 
+def test_an_agent_that_cannot_join_the_queue_can_be_reloaded(new_host):
+    host = new_host()
+    world = host.world
+    world.nodes.failing = {"Session"}
+    host.elect()
+    world.run_until(lambda: is_in(host, State.JOINING))
+    host.reload_elect()
+    world.run_until(lambda: is_in(host, State.REPLACED))
+    assert world.nodes.order() == []
+
+
 def test_a_standby_keeps_its_place_in_a_reload_unless_its_ttl_has_changed(new_standby):
     host = new_standby()
     world = host.world

@@ -14,7 +14,7 @@ from raftd.workloads.set_records import DataClaim, Needs
 from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.elections_disks import DIRECTORY, MOUNT, SHARED
-from tests.raftd.ha.agent.elections_host import ADDRESS, TARGET, UNIT
+from tests.raftd.ha.agent.elections_host import ADDRESS, TARGET, UNIT, FakeCommand
 from tests.raftd.ha.agent.elections_memory import is_in, new_holder, new_host, new_standby
 from tests.raftd.ha.agent.steps import (
     CHECK,
@@ -287,6 +287,27 @@ def test_a_host_backs_off_after_a_failed_start_and_is_repaired_by_a_successful_o
     world.run(1)
     assert (host.starts, host.agent.eligibility.is_broken) == (2, False)
     assert world.states() == {"node1": QueueStatus.RUNS}
+
+
+def test_a_failed_one_shot_part_fails_the_start_although_all_other_units_are_up(
+    new_host, monkeypatch
+):
+    host = new_host(notify="page", start_s=0)
+    world = host.world
+    part = "prepare.service"
+    show_unit = FakeCommand._show
+
+    def show(command, name):
+        if name != part:
+            return show_unit(command, name).replace("Wants=", f"Wants={part} ")
+        state = "failed" if host.starts else "inactive"
+        return f"Id={part}\nLoadState=loaded\nActiveState={state}\nType=oneshot\nPartOf={UNIT}"
+
+    monkeypatch.setattr(FakeCommand, "_show", show)
+    host.elect()
+    world.run_until(lambda: host.agent and host.agent.eligibility.failures)
+    assert part in host.agent.eligibility.failure
+    assert not world.has_done("notify start")
 
 
 def test_a_missing_link_is_no_fault_of_the_host_and_its_return_ends_the_back_off(new_host):

@@ -105,6 +105,31 @@ def test_a_drained_host_waits_for_its_turn_and_keeps_the_fence_until_the_stop(ne
     assert last_move(world) == ("", "node1", services.WAS_DRAINED)
 
 
+def test_a_holder_whose_drain_has_ended_stops_polling_for_its_turn(new_holder):
+    host = new_holder()
+    world = host.world
+    world.turns.of_others = {MOVE}
+    world.put(f"{keys.DRAINED}node1", "")
+    world.run(2.1)
+    world.put(f"{keys.DRAINED}node1", None)
+    world.turns.of_others = set()
+    world.run(0.3)
+    requested_turns = []
+    world.turns.take = requested_turns.append
+    world.run(1)
+    assert (host.state, requested_turns) == ("active", [])
+
+
+def test_a_lost_link_is_no_fault_of_the_host_even_if_it_returns_during_the_stop(new_holder):
+    host = new_holder(needs_address=True)
+    world = host.world
+    host.set_link(is_up=False)
+    host.exit("exit-code")
+    world.before("close guard", lambda: host.set_link(is_up=True))
+    world.run_until(lambda: is_in(host, State.WAITING))
+    assert host.agent.eligibility.failures == 0
+
+
 def test_a_failed_set_stops_before_silent_standbys_are_dequeued(new_holder):
     host = new_holder(needs_address=True)
     world = host.world
@@ -144,6 +169,15 @@ def test_a_disabled_agent_removes_its_host_when_it_exits(new_standby):
     host.world.run_until(lambda: host.process.has_ended)
     host.world.assert_order("Revoke", f"delete {keys.hosts_of(UNIT)}node1")
     assert host.world.nodes.order() == ["node2"]
+
+
+def test_a_standby_exits_without_stopping_anything_even_if_systemd_hangs(new_standby):
+    host = new_standby()
+    world = host.world
+    host.hang(True)
+    host.stop_elect()
+    world.run_until(lambda: host.process.has_ended)
+    assert (world.nodes.order(), world.has_done("systemctl stop")) == (["node2"], False)
 
 
 def test_a_hung_service_is_killed_after_its_stop_time(new_holder):
@@ -314,6 +348,16 @@ def test_a_restart_is_reported_until_the_set_is_steady_again(new_holder):
     steady_s = world.run_until(lambda: is_in(host, State.RUNNING), STEADY_S)
     assert steady_s == pytest.approx(STEADY_S - 1, abs=0.6)
     assert (world.states()["node1"], world.has_done("systemctl stop")) == (QueueStatus.RUNS, False)
+
+
+def test_a_stop_ends_a_pending_query_of_the_journal(new_holder):
+    host = new_holder(restarts=True)
+    world = host.world
+    host.exit("signal")
+    world.run_until(lambda: world.probes, 3)
+    host.stop_elect()
+    world.run_until(lambda: host.process.has_ended)
+    assert world.probes == []
 
 
 def test_a_crash_loop_moves_only_to_a_standby_that_is_not_drained(new_holder):
