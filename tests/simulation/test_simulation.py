@@ -89,6 +89,7 @@ def test_the_same_seed_produces_the_same_run() -> None:
     assert there.stdout.split() == here
 
 
+@pytest.mark.long
 def test_a_failure_prints_its_seed_and_its_trace(capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["0", "--mutation", "majority-off-by-one", "--last", "20"]) == 1
     story = capsys.readouterr().out

@@ -404,6 +404,7 @@ def test_stale_read_in_a_long_history_is_found(seed: int) -> None:
     assert illegal.culprit == stale
 
 
+@pytest.mark.long
 def test_a_long_history_of_many_clients_is_accepted() -> None:
     operations = simulate(1, clients=20, operations=10_000, keys=4)
     assert check(operations) is None

@@ -73,11 +73,11 @@ async def test_all_nodes_end_with_the_same_keys_and_hashes(autojump_clock, tmp_p
 @pytest.mark.parametrize(
     ("name", "down"),
     [
-        (f"{V0_1_0A}-uneven", "node1"),
-        (f"{V0_1_0B}-uneven", "node2"),
+        pytest.param(f"{V0_1_0A}-uneven", "node1", marks=pytest.mark.long),
+        pytest.param(f"{V0_1_0B}-uneven", "node2", marks=pytest.mark.long),
         (f"{V0_1_0B}-skipped", "node3"),
         (f"{V0_2_0}-uneven", "node4"),
-        (f"{V0_3_0}-uneven", "node1"),
+        pytest.param(f"{V0_3_0}-uneven", "node1", marks=pytest.mark.long),
     ],
 )
 async def test_data_below_the_baseline_accepts_writes_while_a_member_is_down(

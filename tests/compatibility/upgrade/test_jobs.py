@@ -131,7 +131,9 @@ def night(hosts, store, rng, retries):
         store.clock.ms += rng.randrange(MINUTE_MS)
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 8))]
+)
 def test_each_scheduled_run_happens_once(raftctl, store, old_claims, monkeypatch, seed):
     rng = random.Random(seed)
     retries = seed % 2
@@ -190,7 +192,9 @@ class MixedLab(Lab):
         return old
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 8))]
+)
 def test_a_calendar_timer_that_worked_with_the_previous_release_keeps_working(
     old_claims, monkeypatch, tmp_path, seed
 ):

@@ -112,7 +112,9 @@ def check_start(start, starts):
             assert not (is_rival and is_in_time and could_run), "a drained host was preferred"
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize(
+    "seed", [n if n in (0, 7) else pytest.param(n, marks=pytest.mark.long) for n in range(SEEDS)]
+)
 def test_no_scheduled_run_is_doubled_or_lost_without_a_finding(monkeypatch, tmp_path, seed):
     rng = random.Random(seed)
     interval_ms = rng.choice([1, 6, 24, 168]) * HOUR_MS

@@ -45,7 +45,9 @@ def results(cluster, monkeypatch, tmp_path):
     return found
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize(
+    "seed", [*range(4), *(pytest.param(n, marks=pytest.mark.long) for n in range(4, 20))]
+)
 def test_a_busy_host_neither_reboots_nor_keeps_the_turn_if_queries_fail(
     cluster, raftctl, results, seed
 ):

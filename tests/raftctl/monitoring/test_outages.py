@@ -331,6 +331,7 @@ def test_a_handover_is_not_shown_as_an_expiry(three, monkeypatch):
     assert truth.gaps[0][0] <= outage.start_ms / 1000 <= truth.gaps[0][1]
 
 
+@pytest.mark.long
 def test_a_stop_is_dated_if_the_set_starts_again_before_the_next_report(three, monkeypatch):
     world = three()
     world.run(10)

@@ -38,9 +38,8 @@ async def test_a_late_duplicate_response_does_not_extend_the_deadline(tmp_path):
             assert now() < run.agents[run.holder].until <= now() + TTL - 0.39
 
 
-@pytest.mark.parametrize(
-    ("ttl", "most"), [(2.4, 50), pytest.param(60, 300, marks=pytest.mark.long)]
-)
+@pytest.mark.long
+@pytest.mark.parametrize(("ttl", "most"), [(2.4, 50), (60, 300)])
 async def test_the_attempts_are_limited_and_end_with_a_suspension(tmp_path, monkeypatch, ttl, most):
     attempts = record(monkeypatch, Port, "open_spare")
     async with running(tmp_path) as cluster:

@@ -20,7 +20,7 @@ SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in (1, 2, 3))]
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("holder_leads", [False, True])
+@pytest.mark.parametrize("holder_leads", [pytest.param(False, marks=pytest.mark.long), True])
 async def test_a_power_cut_costs_one_ttl(tmp_path, holder_leads, seed):
     async with elected(tmp_path, seed=seed, holder_leads=holder_leads) as run:
         await run.power_cut(run.holder)

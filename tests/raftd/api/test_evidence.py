@@ -120,6 +120,7 @@ CASES = [
 ]
 
 
+@pytest.mark.long
 async def test_the_reports_of_agents_cause_the_expected_findings(autojump_clock, tmp_path):
     async with running(tmp_path) as cluster:
         await cluster.leader()
@@ -215,6 +216,7 @@ async def test_the_status_needs_no_more_queries_for_more_units(autojump_clock, t
         assert set((await agent.api.health.workloads(timeout=5)).units) == {UNIT, *units}
 
 
+@pytest.mark.long
 async def test_the_status_reports_queries_that_fail_while_others_time_out(
     autojump_clock, tmp_path, monkeypatch
 ):

@@ -110,6 +110,7 @@ async def test_a_broken_link_between_followers_is_reported_as_a_partial_partitio
         assert "partial" in (await found(one))["link-down", two.name].cause
 
 
+@pytest.mark.long
 async def test_full_stalled_slow_and_low_disks_each_have_a_finding(
     autojump_clock, tmp_path, free_mib
 ):

@@ -39,7 +39,7 @@ async def test_only_a_service_without_any_standby_cannot_fail_over(tmp_path):
         assert f"may fail, because there is no response from {other.name}" in await cause()
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.long)])
 async def test_only_a_working_holder_whose_standbys_all_fail_the_preflight_must_not_reboot(
     tmp_path, seed
 ):

@@ -36,6 +36,7 @@ UNITS = {
 }
 
 
+@pytest.mark.long
 async def test_each_state_of_a_service_has_its_finding(autojump_clock, tmp_path):
     async with running(tmp_path) as cluster:
         await cluster.leader()

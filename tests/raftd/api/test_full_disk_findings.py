@@ -17,7 +17,7 @@ GIB_IN_BLOCKS = 1 << 18
 
 
 @pytest.mark.usefixtures("free_mib")
-@pytest.mark.parametrize("is_leader", [False, True])
+@pytest.mark.parametrize("is_leader", [False, pytest.param(True, marks=pytest.mark.long)])
 async def test_a_disk_that_cannot_remember_a_restarted_member_is_no_partition(
     autojump_clock, tmp_path, is_leader
 ):
@@ -40,6 +40,7 @@ async def test_a_disk_that_cannot_remember_a_restarted_member_is_no_partition(
         assert await found(full) == {}
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("free_mib")
 async def test_a_follower_that_cannot_remember_its_new_leader_is_no_partition(
     autojump_clock, tmp_path

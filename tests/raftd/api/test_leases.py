@@ -78,6 +78,7 @@ async def test_the_deadline_counts_from_when_the_renewal_was_sent(
                 assert trio.current_time() + TTL - held.until_ms / 1000 >= 2 * SLOW
 
 
+@pytest.mark.long
 async def test_a_partitioned_node_reports_a_lost_session_only_after_it_reconnects(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

@@ -103,6 +103,7 @@ async def findings(host):
     return {finding.code: finding for finding in status.findings}
 
 
+@pytest.mark.long
 async def test_the_wait_begins_when_the_old_majority_is_gone(tmp_path, old):
     old.occupants = {"n1": OLD, "n2": OLD}
     async with watching(tmp_path) as cluster:
@@ -179,6 +180,7 @@ async def test_the_old_voters_are_remembered_while_they_can_form_a_majority(tmp_
         assert await cluster["n1"].get(OLD_VOTERS) is None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "change",
     [commands.Delete(OLD_VOTERS.encode()), commands.Put(OLD_VOTERS.encode(), b"\xff")],

@@ -103,7 +103,9 @@ async def test_a_busy_event_loop_does_not_limit_the_rate_of_small_queries(thread
                 nursery.start_soon(contend)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 3))]
+)
 async def test_users_take_turns_and_each_query_runs_once(threads, seed):
     dice = Random(seed)
     wanted = [Select(dice.choice((b"slow/%d", b"k/%d")) % n, b"z") for n in range(40)]
@@ -117,6 +119,7 @@ async def test_users_take_turns_and_each_query_runs_once(threads, seed):
     assert all(threads.queries.count(each) == 1 for each in wanted)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 async def test_four_times_the_capacity_keeps_the_rate(threads, seed):
     threads.slow_s, capacity = 0.1, 20

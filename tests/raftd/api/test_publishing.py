@@ -4,6 +4,7 @@ import os
 import time
 from functools import partial
 
+import pytest
 import trio
 
 from raftd import job_host
@@ -27,6 +28,7 @@ async def values(host, prefix, after):
     return [item.value for item in (await Store(host.node).range(prefix, **AS_DAEMON)).items]
 
 
+@pytest.mark.long
 async def test_the_key_follows_a_drain_even_without_a_quorum(autojump_clock, tmp_path):
     async with running(tmp_path, raft=CALM) as cluster:
         leader = await cluster.leader()
@@ -179,6 +181,7 @@ async def test_lost_runs_are_found_on_all_pages_and_the_search_needs_no_quorum(
         await lost_runs.mark(store, leader.name, "b", timeout=5)
 
 
+@pytest.mark.long
 async def test_a_note_ends_with_its_drain_even_if_the_key_remains(autojump_clock, tmp_path):
     async with running(tmp_path, raft=CALM) as cluster:
         leader = await cluster.leader()

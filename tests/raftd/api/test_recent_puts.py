@@ -16,6 +16,7 @@ pytestmark = pytest.mark.usefixtures("autojump_clock")
 CALL = {"caller": ROOT, "timeout": 5}
 
 
+@pytest.mark.long
 async def test_unwatched_puts_cost_no_query(tmp_path, monkeypatch):
     async with elected(tmp_path) as run:
         reads, store = record(monkeypatch, Watches, "read"), Store(run.cluster[run.leader].node)
@@ -24,7 +25,9 @@ async def test_unwatched_puts_cost_no_query(tmp_path, monkeypatch):
         assert not reads
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 3))]
+)
 async def test_a_watcher_gets_each_change_among_unwatched_puts(tmp_path, monkeypatch, seed):
     monkeypatch.setattr(recent_puts, "MAX_BYTES", 2000)
     dice, expected, seen = random.Random(seed), [], []

@@ -18,8 +18,10 @@ from tests.raftd.node.membership import change
 pytestmark = pytest.mark.usefixtures("free_mib")
 
 
-@pytest.mark.parametrize("is_holder", [True, False])
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("is_holder", [True, pytest.param(False, marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 3))]
+)
 async def test_replacing_a_dead_host_neither_hides_nor_invents_an_outage(
     autojump_clock, tmp_path, seed, is_holder
 ):

@@ -35,6 +35,7 @@ def restored(tmp_path):
         seed(REAL_FILES, tmp_path / name, new_identity(REAL_FILES, name, CLUSTER_ID), begin, write)
 
 
+@pytest.mark.long
 async def test_the_wait_counts_down_to_the_first_lease(tmp_path, autojump_clock):
     async with running(tmp_path) as cluster:
         host, _ = await cluster.followers()
@@ -52,6 +53,7 @@ async def test_the_wait_counts_down_to_the_first_lease(tmp_path, autojump_clock)
         assert await leases_of(host).grant(10_000, caller=ROOT, timeout=0.5)
 
 
+@pytest.mark.long
 async def test_a_higher_priority_does_not_restart_the_wait(tmp_path, autojump_clock):
     async with running(tmp_path) as cluster:
         host, _ = await cluster.followers()

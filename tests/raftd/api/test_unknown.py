@@ -22,7 +22,14 @@ async def judged(host):
     return check.evaluate(await health(host).status(caller=DAEMON))
 
 
-@pytest.mark.parametrize("fault", ["deaf", "diverged", "slow reads"])
+@pytest.mark.parametrize(
+    "fault",
+    [
+        pytest.param("deaf", marks=pytest.mark.long),
+        pytest.param("diverged", marks=pytest.mark.long),
+        "slow reads",
+    ],
+)
 async def test_a_degraded_node_reports_unknown_instead_of_a_warning_while_a_service_is_down(
     autojump_clock, tmp_path, monkeypatch, fault
 ):

@@ -12,7 +12,7 @@ from tests.raftd.node.cluster import NOON, running
 pytestmark = pytest.mark.usefixtures("free_mib")
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", [pytest.param(0, marks=pytest.mark.long), 1])
 async def test_only_a_long_lag_is_reported(autojump_clock, tmp_path, seed):
     dice = random.Random(seed)
     async with running(tmp_path) as cluster:

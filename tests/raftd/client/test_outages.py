@@ -82,7 +82,13 @@ async def test_watches_and_locks_outlast_random_outages(world, seed):
         tasks.cancel_scope.cancel()
 
 
-@pytest.mark.parametrize("kind", OUTAGES)
+@pytest.mark.parametrize(
+    "kind",
+    [
+        kind if kind == "no-quorum" else pytest.param(kind, marks=pytest.mark.long)
+        for kind in OUTAGES
+    ],
+)
 async def test_the_caller_can_stop_waiting_at_any_time(world, kind):
     rng = random.Random(kind)
 
@@ -131,6 +137,7 @@ async def test_the_caller_can_stop_waiting_at_any_time(world, kind):
         await world.outage(kind, 42)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", OUTAGES)
 async def test_a_holder_loses_its_lock_on_time_and_a_waiter_queues_again(world, kind):
     async def wait():

@@ -78,6 +78,7 @@ def read_port(place):
     return port_tls.read(Etcd(listen=urls("https://127.0.0.1:2379"), **paths), None)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", [*HARMLESS, *LENIENT])
 def test_the_form_of_a_file_makes_no_difference(place, name):
     before = of(place, "node1"), read_port(place)

@@ -70,6 +70,7 @@ async def test_a_node_that_may_be_behind_leaves_the_file_alone(tmp_path, file):
         assert file.read_text() == "B"
 
 
+@pytest.mark.long
 async def test_a_failed_or_hung_write_is_reported_until_it_succeeds(tmp_path, file, monkeypatch):
     def fsync(_):
         raise OSError(errno.ENOSPC, "No space left")

@@ -176,6 +176,7 @@ async def test_each_get_keeps_its_own_deadline(autojump_clock, port):
     await port.wait(1)
 
 
+@pytest.mark.long
 async def test_gets_that_are_reset_count_until_they_end(autojump_clock, port, monkeypatch):
     monkeypatch.setattr(fast_path, "MAX_GETS", 3)
     port.isolate()

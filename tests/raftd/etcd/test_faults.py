@@ -108,6 +108,7 @@ async def test_raftds_own_keys_do_not_exist(autojump_clock, port):
     assert await port.call("Put", key=b"raftd/secret") == (7, "etcdserver: permission denied")
 
 
+@pytest.mark.long
 async def test_bad_messages_get_clear_errors(autojump_clock, port):
     nested = b""
     for tag in b"\x22\x12" * 200:
@@ -146,6 +147,7 @@ async def test_responses_are_made_only_as_fast_as_the_client_reads(
     assert [each.responses[0].count for each in calls] == [1] * 20
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", ["Put", "Campaign"])
 async def test_large_writes_give_their_place_back_however_they_end(autojump_clock, port, method):
     port.port.gate._free = 1

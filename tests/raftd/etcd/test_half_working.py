@@ -35,6 +35,7 @@ async def test_a_node_below_the_baseline_is_alive_but_not_healthy(
     assert "writes require feature level" in (await page(port, "/health"))[1]
 
 
+@pytest.mark.long
 async def test_progress_never_goes_back_nor_precedes_the_start(autojump_clock, port):
     dice, api, watches = Random(1), port.port.api, []
     leader = await port.cluster.leader()
@@ -197,6 +198,7 @@ async def test_a_removed_member_answers_no_read(autojump_clock, port):
     assert old.status[0] == 14
 
 
+@pytest.mark.long
 async def test_monitoring_sees_the_loss_of_the_quorum(autojump_clock, port):
     async def values():
         families = text_string_to_metric_families((await page(port, "/metrics"))[1])

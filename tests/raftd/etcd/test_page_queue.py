@@ -18,7 +18,9 @@ async def respond(queue, host, pages=PAGES):
                 await trio.sleep(PAGE_S)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 4))]
+)
 async def test_overload_keeps_the_rate_and_serves_a_patient_client(autojump_clock, seed):
     queue, dice, successes = PageQueue(), Random(seed), []
     hosts, timeout = (1, 50)[seed % 2], dice.uniform(1.5, 4)

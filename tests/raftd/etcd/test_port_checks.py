@@ -1,6 +1,7 @@
 """The status reports a port that clients could not fail over to, until it is corrected."""
 
 import msgspec
+import pytest
 import trio
 
 from raftd.api.auth.client_list import Port
@@ -10,6 +11,7 @@ from raftd.workloads import keys
 from tests.raftd.api.findings import causes
 
 
+@pytest.mark.long
 async def test_a_lone_port_an_unresolvable_name_and_refused_logins_are_reported(
     autojump_clock, port, monkeypatch
 ):

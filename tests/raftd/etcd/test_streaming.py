@@ -52,6 +52,7 @@ async def trim_last_key(port):
     await port.wait()
 
 
+@pytest.mark.long
 async def test_slow_clients_get_one_state_and_hold_little_memory(autojump_clock, port):
     items = await fill(port)
     slow = [await port.begin("Range", ALL) for _ in range(3)]

@@ -79,6 +79,7 @@ async def test_a_name_for_loopback_does_not_wait(host):
     assert await host.after(0.1) == ([EVERY], [])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("url", ["http://n.test:9723", f"https://{OWN}:2379"])
 async def test_other_urls_never_fall_back_and_block_no_reboot(host, url):
     host.start(url)

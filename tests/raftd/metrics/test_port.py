@@ -101,6 +101,7 @@ async def test_every_metric_has_a_value_and_no_keys(autojump_clock, tmp_path):
     assert expected.items() - parse(text).items() == set()
 
 
+@pytest.mark.long
 async def test_a_partitioned_node_is_live_but_not_ready(autojump_clock, tmp_path):
     async with scraped(tmp_path) as (etcd, scraper):
         assert await scraper.health() == [200, 200]
@@ -117,6 +118,7 @@ async def test_a_partitioned_node_is_live_but_not_ready(autojump_clock, tmp_path
         assert (await scraper.metrics())["findings critical"] == 0
 
 
+@pytest.mark.long
 async def test_a_stalled_disk_fails_livez_but_not_the_metrics(autojump_clock, tmp_path):
     async with scraped(tmp_path) as (etcd, scraper):
         held = [Held(etcd.host, name) for name in ("save", "_sizes")]
@@ -134,6 +136,7 @@ async def test_a_stalled_disk_fails_livez_but_not_the_metrics(autojump_clock, tm
         assert found[f"{bucket} 16.384"] - found[f"{bucket} 8.192"] == 1
 
 
+@pytest.mark.long
 async def test_a_stalled_event_loop_appears_in_the_metrics(tmp_path, autojump_clock):
     async with scraped(tmp_path) as (_, scraper):
         await trio.sleep(10)

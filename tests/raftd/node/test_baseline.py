@@ -96,6 +96,7 @@ async def test_higher_levels_need_all_members(tmp_path, monkeypatch):
         await until(lambda: levels(cluster) == {newer})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("remedy", ["the member returns", "an upgraded node leads"])
 async def test_a_cluster_recovers_from_a_leader_that_waits_for_all_members(
     tmp_path, monkeypatch, remedy

@@ -83,7 +83,9 @@ async def test_a_partitioned_leader_does_not_report_its_own_absence(tmp_path, au
         assert (change.previous, change.no_writes_ms) == (old.name, None)
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize(
+    "seed", [*range(2), *(pytest.param(n, marks=pytest.mark.long) for n in range(2, 20))]
+)
 async def test_delayed_heartbeats_do_not_shorten_a_write_outage(tmp_path, autojump_clock, seed):
     outage_s = random.Random(seed).uniform(1.6, 4)
     async with running(tmp_path) as cluster:
@@ -119,7 +121,9 @@ async def test_a_pause_is_not_reported_as_a_partition(tmp_path, autojump_clock):
         assert (await last_change(old)).cause.code == "frozen"
 
 
-@pytest.mark.parametrize("code", ["transfer", "drained", "priority"])
+@pytest.mark.parametrize(
+    "code", ["transfer", "drained", pytest.param("priority", marks=pytest.mark.long)]
+)
 async def test_planned_leader_changes_are_recorded_with_their_cause(tmp_path, code, autojump_clock):
     async with running(tmp_path) as cluster:
         old, (one, _) = await cluster.leader(), await cluster.followers()
@@ -148,6 +152,7 @@ async def test_stalled_disk_is_named_while_the_write_lasts_and_after(tmp_path, a
         assert (await last_change(one)).cause.text.endswith("took 5.0 s")
 
 
+@pytest.mark.long
 async def test_flapping_follower_neither_blames_the_leader_nor_fills_the_record(
     tmp_path, autojump_clock
 ):

@@ -42,6 +42,7 @@ async def until_confirmed(cluster):
     await until(lambda: all(map(has_confirmed, cluster.hosts.values())))
 
 
+@pytest.mark.long
 async def test_the_suggested_commands_complete_a_move_without_disturbing_it(tmp_path):
     async with on_old_network(tmp_path) as cluster:
         await move(cluster, NEW)

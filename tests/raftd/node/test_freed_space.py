@@ -113,6 +113,7 @@ async def test_removed_values_stay_for_watchers_and_then_leave(tmp_path, seed):
             assert len(states(cluster)) == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 async def test_an_overwritten_value_counts_once_and_without_delay(tmp_path, seed):
     rng = Random(seed)
@@ -126,6 +127,7 @@ async def test_an_overwritten_value_counts_once_and_without_delay(tmp_path, seed
         assert 0.9 * MUCH < retained(leader) <= MUCH
 
 
+@pytest.mark.long
 async def test_a_burst_of_short_lived_keys_is_trimmed_without_delay(tmp_path):
     async with running(tmp_path, 1, history_bytes=MUCH) as cluster:
         leader = await cluster.leader()

@@ -125,6 +125,7 @@ async def test_the_outcome_of_a_change_is_unknown_if_an_uncommitted_entry_replac
         assert state.log.term(last + 1) == term + 1
 
 
+@pytest.mark.long
 async def test_a_removed_node_learns_it_and_a_restart_remembers(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -148,7 +149,7 @@ async def test_a_removed_node_learns_it_and_a_restart_remembers(
         assert leader.node.core.state.current_term == term
 
 
-@pytest.mark.parametrize("voter", [True, False])
+@pytest.mark.parametrize("voter", [pytest.param(True, marks=pytest.mark.long), False])
 async def test_a_readmitted_name_is_a_new_member_and_its_old_directory_is_refused(
     autojump_clock: MockClock, tmp_path: Path, voter: bool
 ) -> None:
@@ -217,6 +218,7 @@ async def test_a_change_that_would_lose_the_quorum_is_refused_unless_forced(
         await until(lambda: len(voters(leader)) == 2)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("what", "why"),
     [
@@ -329,6 +331,7 @@ async def test_a_change_that_cannot_be_committed_blocks_the_next(
 # ---- leadership
 
 
+@pytest.mark.long
 async def test_a_drained_node_gives_up_leadership_and_stays_drained_after_a_restart(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -385,6 +388,7 @@ async def test_the_last_voter_that_can_lead_is_not_drained(
         assert leader.role is Role.LEADER
 
 
+@pytest.mark.long
 async def test_voters_that_back_off_do_not_prevent_a_drain(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -398,6 +402,7 @@ async def test_voters_that_back_off_do_not_prevent_a_drain(
         await until(lambda: [host.node.core.health.rank for host in cluster.leaders()] == [1])
 
 
+@pytest.mark.long
 async def test_a_higher_priority_takes_over(autojump_clock: MockClock, tmp_path: Path) -> None:
     """The node must have been running for a while first. A node of priority 0 never leads here."""
     async with running(tmp_path, priorities={"n1": 0, "n2": 1, "n3": 5}) as cluster:

@@ -269,6 +269,7 @@ async def test_entries_are_accepted_exactly_up_to_the_size_limit(
         assert len(await cluster["n1"].get("k", timeout=30) or "") == 1000 - overhead
 
 
+@pytest.mark.long
 async def test_a_follower_far_behind_is_fed_from_the_disk(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

@@ -115,6 +115,7 @@ async def test_states_before_the_snapshot_are_unavailable_after_a_compaction(
         assert len(items(tmp_path, (await bytes_of(leader, end + 1))[1])) == end - 1
 
 
+@pytest.mark.long
 async def test_a_tail_stays_for_followers_that_are_a_little_behind(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

@@ -45,6 +45,7 @@ async def test_a_new_member_that_is_refused_says_so(
         assert len(status.reason or "") <= LONGEST
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("asked", ["n1", "n2", "n3"])
 async def test_every_node_reports_the_same_wrong_clock(
     autojump_clock: MockClock, tmp_path: Path, asked: str

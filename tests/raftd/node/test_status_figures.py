@@ -33,6 +33,7 @@ async def test_the_disk_use_of_each_member_includes_its_state(tmp_path):
             assert member.disk_used_bytes == sum(parts.values())
 
 
+@pytest.mark.long
 async def test_voters_with_full_disks_are_not_reported_as_silent(tmp_path):
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()

@@ -40,6 +40,7 @@ async def test_an_isolated_follower_returns_to_the_same_term(autojump_clock, clu
     assert leadership(leader, away, other) == before
 
 
+@pytest.mark.long
 async def test_a_partition_between_two_followers_causes_no_election(autojump_clock, cluster):
     """pitfall 23: both still hear the leader, so neither may start an election."""
     leader, (one, other) = await cluster.leader(), await cluster.followers()
@@ -52,6 +53,7 @@ async def test_a_partition_between_two_followers_causes_no_election(autojump_clo
     assert leadership(leader, one, other) == before
 
 
+@pytest.mark.long
 async def test_a_follower_that_was_removed_while_the_cluster_grew_causes_no_election(
     autojump_clock, cluster
 ):
@@ -84,6 +86,7 @@ async def test_a_leader_that_was_removed_while_it_was_isolated_causes_no_electio
     assert leadership(*rest) == before
 
 
+@pytest.mark.long
 async def test_the_removal_of_the_leader_costs_one_term(autojump_clock, tmp_path):
     """pitfall 47"""
     async with running(tmp_path, 5) as cluster:

@@ -323,6 +323,7 @@ async def test_a_quiet_watch_is_not_late_because_other_keys_were_trimmed(
             assert (await take(watch, 1))[0].revision == now
 
 
+@pytest.mark.long
 async def test_many_watchers_get_everything_while_nodes_fail(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

@@ -56,6 +56,7 @@ def test_a_missing_or_foreign_directory_is_refused(tmp_path: Path, command: str)
     assert [path.name for path in tmp_path.iterdir()] == ["passwd"], "no file was made"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", COMMANDS)
 def test_unexpected_file_types_and_contents_give_a_short_error(
     directory: Path, command: str

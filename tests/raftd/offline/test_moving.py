@@ -89,7 +89,13 @@ MISFITS = {
 }
 
 
-@pytest.mark.parametrize("words", MISFITS)
+@pytest.mark.parametrize(
+    "words",
+    [
+        pytest.param(words, marks=pytest.mark.long) if "revision 2" in words else words
+        for words in MISFITS
+    ],
+)
 def test_what_does_not_fit_is_named_and_leaves_no_node(tmp_path, words):
     done = restore(tmp_path, sealed(MISFITS[words]()), "--keep-leases")
     assert (done.exit_code, words in done.stderr) == (65, True), done.output

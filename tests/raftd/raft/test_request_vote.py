@@ -141,7 +141,9 @@ def test_a_partitioned_server_disturbs_nobody_when_it_returns() -> None:
 
 
 @pytest.mark.parametrize("members", [THREE, FIVE], ids=len)
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize(
+    "seed", [*range(2), *(pytest.param(n, marks=pytest.mark.long) for n in range(2, 30))]
+)
 def test_there_is_a_leader_one_heartbeat_interval_after_a_network_outage(members, seed) -> None:
     network = Network(members, seed=seed)
     network.elect("n1")

@@ -124,6 +124,7 @@ async def test_one_timer_can_cancel_another_of_the_same_time(
     await trio.sleep(2)
 
 
+@pytest.mark.long
 async def test_cancelled_timers_are_dropped(scheduler: Scheduler) -> None:
     """Each call has one, and most end long before it."""
     later = trio.current_time() + 1000

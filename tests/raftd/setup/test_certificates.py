@@ -54,6 +54,7 @@ def test_certificates_are_valid_since_yesterday(tmp_path: Path) -> None:
         assert since < time.time() - 23 * 3600
 
 
+@pytest.mark.long
 def test_existing_certificates_are_kept_unless_they_are_renewed(
     tmp_path: Path, monkeypatch
 ) -> None:

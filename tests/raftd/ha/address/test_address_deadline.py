@@ -188,6 +188,7 @@ def freeze(machine, seconds):
     machine.process.wakes_at, machine.process.is_ready = machine.world.now + seconds, bool
 
 
+@pytest.mark.long
 def test_the_address_of_a_frozen_agent_is_gone_before_another_host_gets_it(two):
     freeze(two["node1"], 6)
     two["node1"].cut()
@@ -198,6 +199,7 @@ def test_the_address_of_a_frozen_agent_is_gone_before_another_host_gets_it(two):
     assert two.states() == {"node2": "runs", "node1": "waits"}
 
 
+@pytest.mark.long
 def test_the_address_returns_without_a_failure_if_the_resumed_agent_still_has_the_lock(two):
     freeze(two["node1"], 4)
     two.run(3.9)

@@ -293,7 +293,9 @@ def test_an_idle_maintainer_only_reads_the_deadline(host: Host) -> None:
 # ---- the lifetime in the kernel
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize(
+    "seed", [*range(2), *(pytest.param(n, marks=pytest.mark.long) for n in range(2, 20))]
+)
 def test_the_lifetime_outlasts_each_deadline_by_a_few_seconds(seed: int) -> None:
     """Deadlines advance, pass, jump ahead (grace periods), and vanish (maintenance mode)."""
     chance, host = random.Random(seed), Host()

@@ -57,6 +57,7 @@ def test_the_set_runs_only_on_a_current_copy(three, monkeypatch):
     assert {status(world, "node1"), status(world, "node2")} == {QueueStatus.RUNS, QueueStatus.WAITS}
 
 
+@pytest.mark.long
 def test_drbd_without_raftd_is_reported(three, monkeypatch):
     require(monkeypatch, "dev-drbd0.device")
     world = three()
@@ -64,6 +65,7 @@ def test_drbd_without_raftd_is_reported(three, monkeypatch):
     assert "does not manage" in findings(world)["replica-setup"].cause
 
 
+@pytest.mark.long
 def test_a_standby_is_not_eligible_while_it_lacks_a_device(three, monkeypatch):
     lacking = set()
     require(monkeypatch, "dev-sdz9.device")

@@ -52,6 +52,7 @@ def run_until_kill_time(holder, margins, before_s):
     world.run(holder.until - margins.kill_s - before_s - world.now)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("before_s", [0.1, 1.5, 3, 6])
 def test_a_slow_service_is_killed_in_time_if_the_agent_freezes(three, monkeypatch, before_s):
     world = three()
@@ -104,6 +105,7 @@ def test_an_agent_that_pauses_at_the_kill_time_is_not_killed(three, monkeypatch)
     assert (world.running(), watchdog.kills, min(watchdog.timeouts)) == (["node2"], 0, 2)
 
 
+@pytest.mark.long
 def test_the_timeout_of_a_set_of_addresses_does_not_shrink(make_world, monkeypatch):
     world = make_world("node1", unit=TARGET)
     holder = world["node1"]

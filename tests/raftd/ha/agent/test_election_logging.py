@@ -27,6 +27,7 @@ def about_calls(lines):
     return [line.partition(":")[0] for line in lines if "calls to the node" in line]
 
 
+@pytest.mark.long
 def test_an_idle_agent_is_silent_and_the_debug_log_explains_a_failover(three, flag):
     world = three(check=CheckSettings("command", "check --secret"))
     machines = world.machines.values()
@@ -48,6 +49,7 @@ def test_an_idle_agent_is_silent_and_the_debug_log_explains_a_failover(three, fl
     assert "secret" not in old + new + other
 
 
+@pytest.mark.long
 def test_an_unreadable_move_request_is_logged_once(three, monkeypatch):
     world, do = three(), Pool.do
 

@@ -69,6 +69,7 @@ def test_an_address_in_maintenance_mode_is_not_reported_as_unreachable(three):
     assert (report(world, "node1").phase, report(world, "node2").unreachable) == ("held", ())
 
 
+@pytest.mark.long
 def test_an_inspection_that_hangs_or_fails_does_not_disturb_the_set(three):
     world = three()
     world["node1"].local_data = None  # this raises TypeError

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from raftd.workloads.status import QueueStatus
 from tests.raftd.ha.agent.elections import make_world
 from tests.raftd.ha.agent.steps import held_world, resume, starts, three
@@ -87,6 +89,7 @@ def test_a_standby_that_cannot_read_a_remote_hold_starts_nothing_after_a_restore
     assert starts(world) == 1
 
 
+@pytest.mark.long
 def test_a_standby_is_eligible_again_when_the_remote_hold_becomes_readable(world):
     standby = world["node2"]
     resume(world)

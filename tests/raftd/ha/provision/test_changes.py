@@ -52,7 +52,9 @@ def setup(own):
     return values | dict.fromkeys(map(ip_of, own.listed(own.drop_in(APP))), True)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 3))]
+)
 def test_set_changes_only_what_is_given_and_show_repeats_the_result(own, seed):
     dice, expected = random.Random(seed), {}
     for _ in range(40):

@@ -66,6 +66,7 @@ def has_cycle(pairs):
     return False
 
 
+@pytest.mark.long
 def test_only_dependencies_that_close_a_cycle_are_omitted_even_if_systemd_has_loaded_them():
     parts = [f"{each}.service" for each in "abcd"]
     drop_ins = {part: directives.parse(BOTH) for part in parts}

@@ -93,6 +93,7 @@ async def test_a_small_store_does_not_fill_the_voter_that_replaces_a_stopped_one
         assert cluster.meters["n3"].least_free_bytes > 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [LARGE, None], ids=["large", "unknown"])
 async def test_silence_alone_refuses_and_delays_nothing(tmp_path, size):
     async with led_by_n1(tmp_path, LARGE, MIB, size) as cluster:

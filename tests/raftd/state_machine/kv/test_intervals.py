@@ -110,6 +110,7 @@ def test_the_shared_prefix_is_the_longest_prefix_of_both_keys():
         assert intervals.shared_prefix(first, second) == longest
 
 
+@pytest.mark.long
 def test_many_keys_are_read_whole_and_deleted_all_or_none(store):
     run(store, *(Put(b"%05d" % n, bytes(200)) for n in range(MAX_CHANGES + 1)))
     assert do(store, Remove(*ALL)) == Code.TOO_MANY_KEYS

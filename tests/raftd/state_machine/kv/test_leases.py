@@ -154,6 +154,7 @@ def test_a_transaction_compares_the_lease_of_a_key(store: SqliteState) -> None:
         assert result.failed == (failed,)
 
 
+@pytest.mark.long
 def test_a_lease_has_a_limited_number_of_keys(store: SqliteState) -> None:
     lease = grant(store)
     fill(store, lease, MAX_LEASE_KEYS)
@@ -167,6 +168,7 @@ def test_a_lease_has_a_limited_number_of_keys(store: SqliteState) -> None:
     assert keys(store) == []
 
 
+@pytest.mark.long
 def test_leases_with_too_many_keys_for_one_entry_expire_with_the_next(store: SqliteState) -> None:
     ids = [grant(store) for _ in range(3)]
     for lease in ids:
