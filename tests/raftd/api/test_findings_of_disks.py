@@ -25,7 +25,6 @@ def examine(disk, responding=BOTH):
     return {each.code: each for each in ordered(findings("shop", disk, UNITS, status), "node1")}
 
 
-@pytest.mark.long
 def test_a_disk_is_healthy_only_with_evidence_of_two_current_copies():
     choose, codes = random.Random(1), set()
     for _ in range(2000):

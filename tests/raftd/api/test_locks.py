@@ -234,7 +234,6 @@ async def test_a_session_continues_until_its_file_is_unlocked(
         assert [*(host.directory / "sessions").iterdir()] == []
 
 
-@pytest.mark.long
 async def test_a_daemon_that_was_restarted_keeps_locked_sessions_alive(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

@@ -70,7 +70,6 @@ async def test_random_mutes_change_only_the_mark(autojump_clock, tmp_path, monke
     assert marked > 100
 
 
-@pytest.mark.long
 async def test_expiry_survives_a_new_leader_and_a_wrong_clock(autojump_clock, tmp_path):
     async with running(tmp_path) as cluster:
 

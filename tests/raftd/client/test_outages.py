@@ -137,7 +137,6 @@ async def test_the_caller_can_stop_waiting_at_any_time(world, kind):
         await world.outage(kind, 42)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("kind", OUTAGES)
 async def test_a_holder_loses_its_lock_on_time_and_a_waiter_queues_again(world, kind):
     async def wait():

@@ -71,7 +71,6 @@ async def ports(directory):
         yield leader, follower, headers
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("change", CHANGES)
 async def test_no_node_accepts_the_old_rights(autojump_clock, tmp_path, change):
     async with ports(tmp_path) as (leader, follower, headers):

@@ -35,7 +35,6 @@ async def test_progress_comes_at_once_and_notifications_later(autojump_clock, po
     ]
 
 
-@pytest.mark.long
 async def test_progress_comes_after_all_older_events_and_before_all_newer_ones(
     autojump_clock, port
 ):

@@ -153,7 +153,6 @@ async def test_a_leader_that_has_not_applied_the_grant_does_not_report_the_lease
         assert answers == [ALIVE]
 
 
-@pytest.mark.long
 async def test_a_new_leader_confirms_no_keep_alive_before_its_first_entry_is_committed(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -208,7 +207,6 @@ async def test_a_keep_alive_after_the_expiry_was_proposed_is_too_late(
         assert await keep_alive(leader, lease, 5) == KeepAliveResponse((lease,), ())
 
 
-@pytest.mark.long
 async def test_the_next_leader_knows_that_a_long_lease_was_kept_alive(
     autojump_clock: MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

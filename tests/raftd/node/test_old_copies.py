@@ -17,7 +17,6 @@ from tests.raftd.node.cluster import Cluster, Host, running, until
 from tests.raftd.node.membership import add
 
 
-@pytest.mark.long
 async def test_a_copy_from_before_the_last_start_is_refused(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

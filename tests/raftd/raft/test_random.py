@@ -7,16 +7,13 @@ import pytest
 from tests.raftd.raft.simulation import run_seed
 
 
-@pytest.mark.parametrize(
-    "seed", [pytest.param(n, marks=pytest.mark.long) if n % 6 else n for n in range(60)]
-)
+@pytest.mark.parametrize("seed", range(60))
 def test_random_faults_violate_no_property(seed: int) -> None:
     """At every step, the properties of Figure 3 hold and reads are linearizable. Once the faults
     stop, everything works again. pitfalls 22, 26, 27, 40, 52, 80, 81, 82, 92, 93, 96"""
     run_seed(seed, steps=400)
 
 
-@pytest.mark.long
 def test_random_runs_contain_writes_reads_and_elections() -> None:
     """A simulation in which nothing happens would always pass."""
     simulations = [run_seed(seed, steps=400) for seed in range(0, 60, 3)]

@@ -188,7 +188,6 @@ def freeze(machine, seconds):
     machine.process.wakes_at, machine.process.is_ready = machine.world.now + seconds, bool
 
 
-@pytest.mark.long
 def test_the_address_of_a_frozen_agent_is_gone_before_another_host_gets_it(two):
     freeze(two["node1"], 6)
     two["node1"].cut()

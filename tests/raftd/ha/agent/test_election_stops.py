@@ -82,7 +82,6 @@ def test_the_request_outlasts_a_failover_and_a_power_cut_of_all_hosts(three):
     assert (world.running(), starts(world)) == (["node1"], 2)
 
 
-@pytest.mark.long
 def test_a_slow_stop_is_confirmed_only_when_nothing_is_left(three):
     world = three()
     world["node1"].stop_s = 6

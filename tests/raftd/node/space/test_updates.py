@@ -46,7 +46,6 @@ async def test_only_small_puts_of_existing_keys_are_admitted_through_any_node(tm
             assert not await do(host, of_etcd(Assign(b"junk/0", b"", keep_value=True)))
 
 
-@pytest.mark.long
 async def test_a_lookup_keeps_the_order_of_a_clients_writes(tmp_path):
     async with small_disks(tmp_path, SMALL, SMALL, SMALL) as cluster:
         leader = await cluster.leader()
