@@ -72,7 +72,7 @@ def _measure(folder: Path) -> None:
 def digest() -> str:
     """Return a hash of the source and the tests."""
     result = hashlib.sha256()
-    for folder in ("raftd", "raftctl", "tests/raftd", "tests/raftctl"):
+    for folder in ("raftd", "raftctl", "tests"):
         for path in sorted((REPOSITORY / folder).rglob("*.py")):
             result.update(path.read_bytes())
     return result.hexdigest()[:12]
