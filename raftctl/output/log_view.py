@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from raftctl.output import callers, table
+from raftctl.output import table
 from raftctl.output.printer import Printer
 from raftctl.output.table import Cell, Column, Paint
 from raftd.ha.base import formats
@@ -107,7 +107,7 @@ class EntryLines:
             time.partition("T")[2][:8] or time if self._marks else time,
             self._mark(entry.state) if self._marks else clean(entry.state),
             _KINDS.get(kind, kind),
-            callers.who(entry.uid, entry.node),
+            clean(formats.who(entry.uid, entry.node)),
             clean(entry.what),
         ]
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from raftctl.output import callers, json_fields, listing, table
+from raftctl.output import json_fields, listing, table
 from raftctl.output.command_connection import CommandConnection
 from raftctl.output.printer import Printer
 from raftctl.output.table import Column
@@ -246,13 +246,18 @@ def _as_json(event: Event, before: bytes | None, *, base64: bool) -> dict[str, A
 def _table(printer: Printer, events: Sequence[Event], *, values: bool, base64: bool) -> list[str]:
     """Return the header and one line for each event. On a terminal, values are truncated to fit."""
     show = calls.wire if base64 else readable
-    texts = [
-        [str(event.revision) for event in events],
-        [formats.moment(event.time_ms) if event.time_ms else "-" for event in events],
-        [callers.who(event.uid, event.node, event.client) for event in events],
-        [_describe_change(event) for event in events],
-        [show(calls.as_bytes(event.key)) for event in events],
-    ]
+    revisions = []
+    times = []
+    callers = []
+    changes = []
+    names = []
+    for event in events:
+        revisions.append(str(event.revision))
+        times.append(formats.moment(event.time_ms) if event.time_ms else "-")
+        callers.append(clean(formats.who(event.uid, event.node, event.client)))
+        changes.append(_describe_change(event))
+        names.append(show(calls.as_bytes(event.key)))
+    texts = [revisions, times, callers, changes, names]
     if not values:
         return table.render_columns(_HEADS[:-1], texts, printer.paint)
     written = [event.value or b"" for event in events]

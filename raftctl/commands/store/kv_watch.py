@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from raftctl.output import callers, json_fields, log_end
+from raftctl.output import json_fields, log_end
 from raftctl.output.command_connection import CommandConnection
 from raftctl.parsing import arguments
 from raftctl.parsing.completion import complete_keys
@@ -144,7 +144,7 @@ def _line(change: Change, event: Event, *, base64: bool) -> str:
     if event.time_ms is not None and event.uid is not None:
         parts += [
             formats.moment(event.time_ms),
-            callers.who(event.uid, event.node or "?", event.client),
+            clean(formats.who(event.uid, event.node or "?", event.client)),
         ]
     parts += [_change(change, event), show(calls.as_bytes(event.key))]
     if event.value is not None:

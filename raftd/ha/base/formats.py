@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pwd
 import time
+from functools import cache
 
 from raftd.quantities import duration, size
 
@@ -43,6 +44,7 @@ def who(uid: int | None, node: str | None, client: str | None = None, sudo_user:
     return f"{user}@{node} (sudo from {sudo_user})" if sudo_user else f"{user}@{node}"
 
 
+@cache  # A listing repeats its users, and each lookup reads /etc/passwd or asks a server.
 def _user(uid: int) -> str:
     try:
         return pwd.getpwuid(uid).pw_name
