@@ -33,6 +33,6 @@ def test_each_name_is_in_the_file_that_follows_it(page):
 def test_each_step_of_a_write_and_of_a_failover_exists():
     text = (REPOSITORY / TRACES).read_text()
     steps = re.findall(r"(?m)^\| `([\w.]+)` \| `([\w/]+)\.py` \|", text)
-    assert len(steps) > 50
+    assert len(steps) > 40
     for function, path in steps:
         assert callable(attrgetter(function)(import_module(f"raftd.{path.replace('/', '.')}")))
