@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-_PROGRAMS = "docker-compose|docker|podman-compose|podman|nerdctl|virsh|machinectl|incus|lxc"
+_PROGRAMS = "docker-compose|docker|podman-compose|podman|nerdctl|ctr|virsh|machinectl|incus|lxc"
 _CALL = (
     r"(?<![^\s\"'(\[;&|`])"  # the beginning of a word
     r"(?:\S*/s?bin/)?"  # an optional directory

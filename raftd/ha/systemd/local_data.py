@@ -31,10 +31,13 @@ _MAX_DIRECTORIES = 4
 _STATE = "/var/lib/"
 _LOCAL = {"ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "jfs", "reiserfs", "bcachefs"}
 """The types of file systems that are stored on this host's own disks."""
+_TRANSIENT = "logs?|te?mp|pid|locks?|lck"
 _NOT_DATA = (
     r"^(?!/)"  # a socket or a pipe, such as socket:[7]
     r"|^/(dev|proc|sys|run)/| \(deleted\)$"
-    r"|[/._-](logs?|(py|[a-z])?caches?|te?mp|pid|locks?|lck)([/._-]|$)"
+    r"|[/._-](py|[a-z])?caches?([/._-]|$)"
+    rf"|/\.?({_TRANSIENT})/"  # a directory's whole name, because audit-log/ can contain a database
+    rf"|[/._-]({_TRANSIENT})([._-][^/]*)?$"  # a word in the file's name
     r"|[/._-](prng|entropy|random[._-]seed)[^/]*$"  # a seed for random numbers, which is per host
     r"|[/.]\d{10}$"  # a numbered temporary file, such as a response that a proxy is buffering
     # the files of a container engine, except for its volumes

@@ -1,6 +1,7 @@
 """Which open files and working directories count as local data, in a fake /proc."""
 
 import os
+import random
 from pathlib import Path
 
 import pytest
@@ -29,6 +30,7 @@ NOT_DATA = (
     *("/var/tmp/a", "/run/app/db", "/srv/app.pid", "/srv/db/LOCK", "/srv/db/a (deleted)"),
     *("socket:[7]", "/var/lib/nginx/proxy/1/00/0000000001", "/var/lib/containers/storage/db.sql"),
     *("/var/lib/postfix/prng_exch", "/var/lib/postfix/smtp_scache.db", "/var/lib/app/random-seed"),
+    *("/srv/nginx-cache/index", "/home/app/.tmp/a", "/srv/access_log", "/srv/tmp.Xa81"),
 )
 
 
@@ -63,6 +65,7 @@ def scan(tmp_path, monkeypatch):
         (HOST, 1, WRITE, "/srv/blog/catalog.db", "/srv/blog"),
         (HOST, 1, WRITE, "/srv/owner/db", "/srv/owner"),
         (HOST, 1, WRITE, "/srv/entropy/geocache.db", "/srv/entropy"),
+        (HOST, 1, WRITE, "/srv/kafka-logs/t-0/0.index", "/srv/kafka-logs/t-0"),
         (HOST, 1, WRITE, "/srv/\x1b\n\udcff/db", r"/srv/\x1b\x0a\xff"),
         (HOST, 1, os.O_RDONLY, "/var/lib/app/db", None),
         (HOST, 1, APPEND, "/var/lib/app/journal", "/var/lib/app"),
@@ -97,6 +100,17 @@ def test_a_path_is_local_data_only_if_a_failover_would_leave_its_data_behind(
 @pytest.mark.parametrize("how", [{"owner": 0}, {"owner": 0, "user": 0}, {"root": "/var/lib/app"}])
 def test_a_working_directory_is_not_data_if_root_owns_it_or_it_is_a_chroot(scan, how):
     assert scan(HOST, 1, CWD, "/var/lib/app", **how) == []
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_a_directory_that_is_only_named_after_logs_or_locks_can_contain_data(scan, seed):
+    rng = random.Random(seed)
+    directory = "/srv"
+    for _ in range(rng.randint(1, 3)):
+        words = [rng.choice(["log", "logs", "tmp", "temp", "pid", "lock"]), "audit"]
+        rng.shuffle(words)
+        directory += "/" + rng.choice("._-").join(words)
+    assert scan(HOST, 1, WRITE, f"{directory}/db.sqlite") == [directory]
 
 
 def test_an_empty_file_is_not_data(scan):

@@ -64,6 +64,7 @@ def examine(members, command, host=None):
         ("docker compose -f /srv/compose.yml up -d", ["docker compose up"]),
         ("/usr/local/bin/docker-compose up", ["docker-compose up"]),
         ("virsh -c qemu:///system start vm", ["virsh start"]),
+        ("ctr -n web run --rm app:1 app", ["ctr run"]),
         ("#!/bin/sh\n# docker run a\nID=$(podman \\\n run -d a)", ["podman run"]),
         ('subprocess.run(["docker", "run", "app"])', ["docker run"]),
         ("docker network create a; docker exec db start; docker rm -f a", []),
