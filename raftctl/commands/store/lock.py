@@ -32,6 +32,7 @@ cases: if raftctl is frozen (SIGSTOP) while another host acquires the lock, or
 if raftctl is killed and child processes of COMMAND keep running.
 
 Put sudo before raftctl, not in COMMAND: only root can stop root's processes."""
+_USER_SWITCHERS = {"sudo", "doas", "su", "pkexec", "run0"}
 
 
 @click.command(
@@ -84,13 +85,19 @@ def lock(
     """
     if not name:
         raise click.UsageError("NAME is empty.")
+    program = Path(command[0]).name
+    if program in _USER_SWITCHERS and os.geteuid() != 0:
+        raise click.UsageError(
+            f"raftctl could not stop a command that {program} runs as another user, so the command"
+            " could keep running after the lock is lost. Run `sudo raftctl lock` instead."
+        )
     pool = Pool(
         BlockingNetwork(),
         discovery.find(connection.node, connection.socket),
         None,
         connection.seconds,
     )
-    process = f"{os.getpid()} {Path(command[0]).name}"
+    process = f"{os.getpid()} {program}"
     try:
         held = run(
             AsyncLock.open(

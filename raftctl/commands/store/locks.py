@@ -101,8 +101,8 @@ def break_(connection: CommandConnection, name: str, reason: str, token: int | N
     """Force the holder of the lock NAME to release it.
 
     If the holder is `raftctl lock`, it stops its command, and releases the lock when the command
-    has exited. If the holder does not respond, its lease expires after about 17 seconds. The log
-    records who broke the lock.
+    has exited. If the holder does not respond, its lease expires, by default after about 17
+    seconds. The log records who broke the lock.
 
     If the lock has several holders (lock --max), all of them must release it, unless you select one
     with --token.
@@ -117,7 +117,7 @@ def break_(connection: CommandConnection, name: str, reason: str, token: int | N
             connection.printer.json(_as_json(msgspec.structs.replace(holder, closed=reason)))
         else:
             who = formats.who(holder.uid, holder.node, holder.client)
-            connection.printer.lines([f"{who} must release the lock within 16 s"])
+            connection.printer.lines([f"{who} must release the lock before its lease expires"])
 
 
 def _holders(connection: CommandConnection, name: str) -> list[Claim]:

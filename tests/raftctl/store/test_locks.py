@@ -83,9 +83,17 @@ def test_break_closes_the_holders_lease_with_the_reason(
     raftctl: Raftctl, daemon: FakeDaemon
 ) -> None:
     done = raftctl("locks", "break", "backup", "--reason", "it hangs")
-    assert done.text == "root@node1 must release the lock within 16 s\n"
+    assert done.text == "root@node1 must release the lock before its lease expires\n"
     (asked,) = daemon.asked("Close")
     assert (asked["lease"], asked["reason"]) == (41, "it hangs")
+
+
+@pytest.mark.parametrize("program", ["sudo", "/usr/bin/doas"])
+def test_lock_refuses_a_command_that_it_could_not_stop(raftctl, monkeypatch, program):
+    monkeypatch.setattr("os.geteuid", lambda: 1000)
+    result = raftctl("lock", "backup", "--", program, "--version")
+    assert result.code == ExitCode.USAGE
+    assert "Run `sudo raftctl lock` instead" in " ".join(result.err.split())
 
 
 @pytest.mark.parametrize("words", [("check", "x", "1"), ("break", "x", "--reason", "y")])
