@@ -35,7 +35,7 @@ def hosts(system, shared, tmp_path):
     with Hosts.boot(tree, shared, tmp_path) as hosts:
         for host in hosts.values():
             host.sh("cp /shared/raftd.deb /root/raftd_0.deb")
-        follow(PAGE, hosts, "PASSWORD=secret")
+        follow(PAGE, hosts, "PASSWORD=secret API_PASSWORD=other")
         yield hosts
 
 
@@ -49,12 +49,19 @@ def test_a_database_that_is_set_up_by_the_manual_survives_its_primary(hosts):
     hosts["node1"].until(f"{psql} 'CREATE TABLE notes AS SELECT 1'", PATIENCE)
     for host in hosts.values():
         has(host, 1)
-    primary = hosts["node1"].sh("raftctl kv get /service/main/leader")
+    primary = leader(hosts["node1"])
+    other = hosts[synchronous_standby(hosts)]
+    assert "Sync Standby" in other.sh("patronictl -c /etc/patroni/config.yml list")
+    other.sh(f"{psql} 'INSERT INTO notes VALUES (2)'")
     hosts.power_off(primary)
-    other = next(hosts[node] for node in hosts if node != primary)
-    other.until(f"{psql} 'INSERT INTO notes VALUES (2)'", PATIENCE)
+    other.until(f"{psql} 'INSERT INTO notes VALUES (3)'", PATIENCE)
     hosts.power_on(primary)
-    has(hosts[primary], 2)
+    has(hosts[primary], 3)
+
+    wait_for_replicas(hosts)
+    hosts.power_off(synchronous_standby(hosts))
+    other.until(f"{psql} 'INSERT INTO notes VALUES (4)'", PATIENCE)
+    assert leader(other) == other.name
 
 
 def test_the_primary_is_dumped_and_a_lagging_replica_is_not_healthy(hosts):
@@ -127,6 +134,15 @@ def leader(host):
     return host.sh("raftctl kv get /service/main/leader")
 
 
+def synchronous_standby(hosts):
+    """Wait until a replica could take over, and return its name."""
+    probes = (
+        f"curl -sf -o /dev/null http://{address}:8008/synchronous && echo {node}"
+        for node, address in ADDRESSES.items()
+    )
+    return hosts["node1"].until(" || ".join(f"({probe})" for probe in probes), PATIENCE)
+
+
 def switch_over(hosts, node):
     wait_for_replicas(hosts)
     switch = f"patronictl -c /etc/patroni/config.yml switchover --force --candidate {node}"
@@ -147,11 +163,13 @@ def test_an_address_follows_the_primary(hosts):
     follow(recipe("An address that follows Patroni"), hosts)
     assert len({host.sh("cat /etc/raftd/units/*") for host in hosts.values()}) == 1
     assert primary(hosts["node1"]) == first
-    second, third = (node for node in hosts if node != first)
+    second = synchronous_standby(hosts)
+    (third,) = hosts.keys() - {first, second}
     switch_over(hosts, second)
     assert primary(hosts[third]) == second
     hosts[third].until("raftctl status --check")
     wait_for_replicas(hosts)
+    synchronous_standby(hosts)
     hosts.power_off(second)
     assert primary(hosts[third]) != second
 
@@ -169,7 +187,8 @@ def test_haproxy_forwards_to_the_primary_after_a_switchover_and_a_power_cut(host
     follow(recipe("haproxy with a virtual IP"), hosts)
     assert len({host.sh("cat /etc/raftd/units/*") for host in hosts.values()}) == 1
     first = leader(hosts["node1"])
-    second, third = (node for node in hosts if node != first)
+    second = synchronous_standby(hosts)
+    (third,) = hosts.keys() - {first, second}
     client = hosts[third]
     assert written_through_haproxy(client) == first
     client.until("raftctl units show haproxy | grep 'preflight passes.*preflight passes'")
@@ -191,6 +210,7 @@ def test_haproxy_forwards_to_the_primary_after_a_switchover_and_a_power_cut(host
     assert hosts[second].show("haproxy", "InvocationID") == started
     assert "health/" not in hosts[second].journal("-t", "haproxy"), "each probe is logged"
 
+    synchronous_standby(hosts)
     hosts.power_off(second)
     holder = hosts[moves_from(second, client)]
     started = holder.show("haproxy", "InvocationID")
