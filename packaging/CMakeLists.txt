@@ -1,5 +1,5 @@
 # Compiles pynng's extension for the Debian package, from the sources that carry.py has unpacked
-# to SOURCES.
+# to SOURCES. nng is bundled only because the version in Debian 12 is too old for pynng.
 cmake_minimum_required(VERSION 3.25)
 project(extension C)
 find_package(Python3 REQUIRED COMPONENTS Interpreter Development.Module)

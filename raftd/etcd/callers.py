@@ -36,7 +36,8 @@ MAX_ANONYMOUS_CALLS = 256
 small, so that they cannot use up the memory of authenticated clients."""
 _PUBLIC = {"Auth/Authenticate", "Cluster/MemberList"}
 """Methods that need no login and ignore tokens, like /health and /version. Patroni 3.0 lists the
-members before it logs in, and again with an expired token."""
+members before it logs in, and again with an expired token. etcd requires a login for MemberList
+since 3.5.28."""
 _TOKEN_HEADERS = (b"token", b"grpc-metadata-token", b"authorization")
 _CHANGED = GrpcStatus(Grpc.UNAVAILABLE, "raftd: this client's password or permissions have changed")
 """UNAVAILABLE makes clients log in again and resume their watches."""

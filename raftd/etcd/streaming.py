@@ -7,6 +7,9 @@ page_queue.py decides which response is next.
 
 gRPC puts the length before a message, so the store first measures all pages for it.
 A response that cannot be completed ends with an error, and never looks like a shorter list.
+
+Returning fewer keys than requested is no alternative, because some clients would assume that they
+had reached the end of the range.
 """
 
 from __future__ import annotations

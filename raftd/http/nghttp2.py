@@ -2,6 +2,8 @@
 
 Importing this raises ImportError if the library is missing. It uses ctypes, because cffi's
 callbacks fail under systemd's MemoryDenyWriteExecute=yes. No call blocks, so all keep the GIL.
+
+A parser written in Python would lack this library's defenses against floods of frames.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A cluster ID has 16 bytes. For a restored cluster, the first 8 are a hash of the backup, the members
 and the label. The last 8 are the index at which its log begins, big-endian. Each host computes the
 ID independently, so hosts that were restored differently reject each other. `difference` then
-reports what was different.
+reports what was different. With the same ID, they could overwrite each other's entries.
 """
 
 from __future__ import annotations

@@ -5,6 +5,9 @@ A host name stands for all its addresses. But a host may know its own name only 
 expose all data, so the node reports the cause instead.
 
 With a `fallback_delay`, a name without a local address first gets that many seconds to gain one.
+
+The node starts even while an address is missing. Otherwise, a mistyped address would delay the
+boot, and `raftctl status` could not report the cause.
 """
 
 from __future__ import annotations

@@ -9,6 +9,9 @@ problems:
   connecting takes long, it starts another attempt, each time with a longer timeout. A slow link is
   not a dead one: large requests get more time.
 * After a lost connection, nng would send a request again. With resend_time -1 it never does.
+
+nng cannot distinguish a slow link from a broken one. It therefore takes about 18 s to abandon a
+broken connection during a transfer of 1 MiB.
 """
 
 from __future__ import annotations

@@ -3,6 +3,12 @@
 OpenSSL checks the signatures in a handshake. That is not enough, because it also accepts whatever a
 listed certificate has signed, and its settings for dates and revocation hold for all certificates
 alike. So `Tls.identify` decides afterwards who is at the other end.
+
+OpenSSL's own revocation check would require a list from every issuer. The CA's list is part of the
+membership configuration, so that the log delivers it to every node.
+
+raftd does not use nng's TLS support, which reports neither why a handshake failed nor the peer's
+certificate. nng must also close all connections to change the trusted certificates.
 """
 
 from __future__ import annotations

@@ -7,6 +7,9 @@ unencrypted connections itself; encrypted ones use Python's `ssl` (link.py).
 On a slow link, a heartbeat would have to wait for large messages that were sent before it. To avoid
 this delay, other requests use a second connection while a lot of data is in flight to a peer.
 After a network outage, urgent requests can use a spare connection (spares.py).
+
+Bypassing nng for heartbeats and renewals would save too little CPU time to justify a second
+transport.
 """
 
 from __future__ import annotations

@@ -2,7 +2,8 @@
 
 DRBD copies the blocks between two hosts. A record in the store lists the hosts that have every
 acknowledged write. A copy is *current* if its host is listed and DRBD reports it as up to date. The
-list alone is not enough, because DRBD calls no handler when the peer's disk fails.
+list alone is not enough, because DRBD calls no handler when the peer's disk fails, and does not
+wait for the peer to flush its write cache.
 
 To apply a `Rule`, a host reads the record, *then* looks at DRBD, and then writes the decision's
 list if the record's revision is unchanged. No rule depends on a lock or a clock, so any step may be
@@ -149,7 +150,8 @@ def repair(listing: Listing | None, view: View, *, must_stop: bool) -> Repair | 
     if view.link == DOWN:
         return Repair.ATTACH
     if view.disk == DISKLESS:
-        # DRBD declares any consistent disk up to date when it connects to a diskless peer.
+        # DRBD declares any consistent disk up to date when it connects to a diskless peer,
+        # even if that disk lacks recent writes.
         must_list_peer = view.is_peer_good and (listing is None or listing == GO_ALONE.write)
         return None if view.primary or must_list_peer else Repair.TAKE_DOWN
     if listing is None:

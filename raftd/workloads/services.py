@@ -162,7 +162,12 @@ def choose(
         return 4  # The set has just failed on this host, or cannot be stopped there.
 
     def standing(candidate: Candidate) -> tuple[int, bool, bool, bool, int]:
-        """Return the key by which candidates are compared. The first of the lowest is chosen."""
+        """Return the key by which candidates are compared. The first of the lowest is chosen.
+
+        All agents see the same queue and the same requests, so they choose the same host without a
+        coordinator. A new criterion may only break ties. Otherwise, agents of different releases
+        could pass the lock back and forth endlessly.
+        """
         # Hosts that have failed take turns, or a preferred one would be the only one to try again.
         if candidate.works and candidate.node in order:
             rank = order.index(candidate.node)

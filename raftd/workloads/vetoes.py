@@ -2,6 +2,9 @@
 
 Each function returns messages that can follow "cannot start: ". Every message ends with the command
 that lifts it. No rule stops a set that is running.
+
+Because each host vetoes only itself, the node and the lock need to know nothing about data. Agents
+of the previous release understand a veto as "cannot start".
 """
 
 from __future__ import annotations

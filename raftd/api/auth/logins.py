@@ -6,6 +6,9 @@ is a `Login` in JSON. As in etcd, a token lasts while it is used: some libraries
 Times come from the majority's clock (raftd.node.clock). If that only gives bounds, a lifetime
 starts at the latest possible time and is checked against the earliest. A wrong clock therefore
 never shortens it.
+
+A token has an expiry time instead of a lease. Otherwise, clients could not log in during the
+waiting period after a restore.
 """
 
 from __future__ import annotations

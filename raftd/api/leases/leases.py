@@ -170,7 +170,12 @@ class Leases:
     async def keep_all_alive(
         self, ids: Sequence[int], *, caller: Caller, timeout: float
     ) -> dict[int, LeaseValidity | str]:
-        """Renew several leases with one message. A string in the result says why one is lost."""
+        """Renew several leases with one message. A string in the result says why one is lost.
+
+        A client's explicit keep-alive goes to the leader even for a direct lease. Only the leader
+        knows for certain whether the lease has been revoked or the client's permissions have
+        changed.
+        """
         deadline = trio.current_time() + timeout
         found = await self._finder.all_of(ids, caller, timeout)
         return await self._keep_found(ids, found, caller, deadline)

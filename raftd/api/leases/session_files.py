@@ -7,6 +7,8 @@ The client can wait for that with the second descriptor.
 
 The name of a file is the id of the lease in hex. A daemon that was restarted finds the files, and
 sees which of them are still locked. No other user can open them: the descriptors are enough.
+
+An inherited connection could also track the processes, but would not survive a restart of the node.
 """
 
 from __future__ import annotations

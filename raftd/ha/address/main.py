@@ -8,6 +8,10 @@ that also fails, the kernel removes the address when its lifetime ends. `keep` a
 the lease of its agent is about to expire, but keeps running: see maintainer.py.
 
 /run/raftd-address/IP tells the agent the MAC address of each other device that uses the address.
+
+Because `keep` stays active, the address can return without a restart of the services that are bound
+to it. It is a separate process so that it can remove the address while the agent is frozen. The
+cost is that each address delays a takeover by about 0.1 s.
 """
 
 from __future__ import annotations

@@ -8,6 +8,8 @@ replicated disks (raftd.workloads.disk_users). A holder uses them in this order:
 3. `release` clears the claim's hazards after the set has stopped, and before the lock is released.
 
 Every agent also records that its host has the set (raftd.workloads.host_records).
+
+The claim comes before the start, because the start may already change data.
 """
 
 from __future__ import annotations

@@ -3,6 +3,8 @@ little.
 
 The agent that finds a result outdated repeats the query, and saves the result in a file for the
 others. A result is only a hint. It tells an agent when to ask the node or systemd itself.
+
+The agents poll because watches would require three additional connections for each agent.
 """
 
 from __future__ import annotations

@@ -7,6 +7,9 @@ describes the proof that this requires.
 
 A suspended lease that is renewed keeps the lock from the standbys. The agent therefore abandons it
 unless the proof follows promptly, and also if the outages keep recurring.
+
+A service cannot resume in this way. An address disappears and returns within milliseconds, whereas
+a service has already been stopped when a late renewal arrives.
 """
 
 from __future__ import annotations

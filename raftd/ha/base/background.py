@@ -2,6 +2,9 @@
 
 The work only reads or writes, and returns a result. It changes no state of its caller, which may
 have stopped waiting. A call that hangs has an unknown result, and no further calls pile up.
+
+systemd's watchdog cannot protect the deadline instead, because a process that waits for a frozen
+file system cannot be killed.
 """
 
 from __future__ import annotations

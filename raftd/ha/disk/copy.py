@@ -63,7 +63,11 @@ class Copy(NamedTuple):
         return self.record.peer_of(self.node)
 
     def read_view(self) -> View:
-        """Return DRBD's current state of this copy, from /proc/drbd."""
+        """Return DRBD's current state of this copy, from /proc/drbd.
+
+        Starting a process instead would prolong a freeze of writes. DRBD 9 would require `drbdsetup
+        events2` and a new model of its behavior.
+        """
         found = re.match(r"(\w+) ro:(\w+)/\w+ ds:(\w+)/(\w+) . (.)", self._status())
         if found is None:
             return View()

@@ -25,7 +25,8 @@ def create(store: Store, copy: Copy, lock: int, confirm: Confirm) -> str:
     """Import the directory, and return a message. The caller holds `lock`. Raises Failure.
 
     The files go directly to the backing device, and DRBD declares it up to date only afterwards. An
-    interrupted import therefore leaves a blank disk, and a finished one is never repeated."""
+    interrupted import therefore leaves a blank disk, and a finished one is never repeated. A
+    record of the progress in the store could be out of date after a restore."""
     name, path, drbd = copy.name, copy.record.directory, Drbd(copy)
     not_blank = f"{name} already has data, so nothing was imported: `raftctl disks` shows its state"
     if copy.read_view().link == rules.DOWN:

@@ -15,6 +15,9 @@ Intel's iTCO needs one or two, depending on the firmware, and its driver cannot 
     5 to 2    the device resets the host
     1         the daemon resets the host itself, as a last resort
 
+With a fixed timeout, the daemon would have to stop feeding so early that the device would reset
+even hosts that stop their sets in time.
+
 The daemon may be delayed between reading the clock and feeding. The timer is running, so the feed
 comes before the timer expires, or never. With a device that needs one timeout, the reset therefore
 comes before `until`, however slow the daemon is. With a device that needs two, a delayed feed can

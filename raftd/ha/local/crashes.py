@@ -4,6 +4,8 @@ A crash is a run of a unit that systemd has logged as failed, and has then resta
 A clean exit lacks the first message, and a restart by an administrator lacks the second. The
 journal is the only record of both, because systemd resets a unit's result at each restart. It is
 read only after a unit of the set has started or stopped.
+
+The property `NRestarts` cannot be used, because it also counts restarts after a clean exit.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 systemd publishes a part of its state in /run. Reading that needs no process, so the agent can poll
 it often. An invocation is one run of a unit, from its start to its stop.
+
+The agent uses /run/systemd/units to detect that a unit has started or stopped. The alternative,
+`systemctl start --wait`, would run the unit's one-shot dependencies again and would require D-Bus.
 """
 
 # ruff: noqa: PTH110, PTH115

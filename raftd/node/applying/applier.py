@@ -3,6 +3,9 @@
 `Applier.on_applied` reports the results. Short batches are applied in the event loop, because
 starting a thread would take longer. Others, and commands that turn out to be slow, are applied in
 a thread. While direct leases exist, a thread applies everything: see `Applier.has_sessions`.
+
+Threads add latency, but a separate process for renewals would not be enough: a blocked node also
+sends no heartbeats and expires no leases.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Takes snapshots, sends them to followers in chunks, and receives them from a leader."""
+"""Takes snapshots, sends them to followers in chunks, and receives them from a leader.
+
+The chunks are not compressed. Compression would save time only on links slower than about 400
+Mbit/s, and would use CPU time that the leader needs to serve clients.
+"""
 
 from __future__ import annotations
 

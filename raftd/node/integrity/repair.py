@@ -8,6 +8,10 @@ snapshot can then have the last right copy of that value, so they are discarded 
 members confirm the state. If their tables differ, nothing is replaced. If no comparison is
 possible, the files are replaced, but kept in a directory of their own. The node then avoids
 leadership, and repeats the comparison until it has a result.
+
+Replacing the files without a comparison is necessary, because the node could otherwise not restart,
+and a follower that needs the corrupt entries could never restore the quorum. The files are kept
+because the state has no checksums.
 """
 
 from __future__ import annotations

@@ -17,7 +17,9 @@ LONG_TTL_MS = 60_000
 CLOCK_ERROR = 0.01
 """The fraction by which the leader's clock may run faster than the holder's, without slewing."""
 MAX_SLEW = 0.1
-"""The fraction by which a time daemon can slow the holder's clock down: see adjtimex(2)."""
+"""The fraction by which a time daemon can slow the holder's clock down: see adjtimex(2).
+chrony slews by up to 8.3 % by default. etcd clients expect a lease to expire soon after its TTL, so
+an ordinary lease gets an earlier deadline instead of a later expiry."""
 SLEWED_CLOCK_ERROR = 0.12
 """The fraction by which a voter's clock may run faster than the holder's slewed clock."""
 GRACE = 10.0

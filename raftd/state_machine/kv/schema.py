@@ -21,6 +21,9 @@ writers.py explains the columns `uid` and `node`.
 To trim the history up to a revision means: of the events up to it, keep what is still the newest
 version of a key at that revision. The others are the `previous` of an event up to that revision,
 and the deletions. Trimming therefore needs only one pass over the events since the previous trim.
+
+Old versions stay in these tables so that a node can serve watches and earlier revisions without
+replaying the log.
 """
 
 from __future__ import annotations
