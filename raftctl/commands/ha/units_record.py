@@ -155,7 +155,9 @@ class _Hosts:
         self._check_member(node)
         claim = old.claim
         machine = self._machine_of(node)
-        is_same_host = claim.node == node and machine in {"", claim.machine}
+        # A node without an agent may have been reinstalled. Its hazards need --confirm-off.
+        is_same_machine = machine == claim.machine if machine else bool(claim.in_use)
+        is_same_host = claim.node == node and is_same_machine
         if is_same_host and not old.is_claim_unknown:
             return old
         for holder in survey.units(self._connection).get(self._unit, [])[:1]:

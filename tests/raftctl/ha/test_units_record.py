@@ -188,6 +188,12 @@ def test_data_on_changes_nothing_for_the_claims_own_machine_but_replaces_an_earl
     assert record("--data-on", "node2")["claim"]["machine_id"] == "machine2"
 
 
+def test_data_on_also_covers_a_reinstalled_host_that_has_no_agent_yet(record, cluster):
+    cluster.set_claim(CLAIM._replace(in_use=()))
+    assert record("--data-on", "node3")["claim"]["machine_id"] is None
+    assert not record("--data-on", "node3")["changed"]
+
+
 def test_the_command_waits_for_vetoed_agents_only_after_a_change(record, cluster):
     clock = units_record.time
     began_ms = clock.ms
