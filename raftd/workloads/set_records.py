@@ -23,6 +23,8 @@ EXCLUSIVE = "exclusive"
 CONTAINERS = "containers"
 """The hazard of a set whose containers are unprotected. Every other hazard is a unit's name."""
 _MAX_DIRECTORIES = 8
+_EARLIER = "earlier"
+"""The cluster of a claim that a restore has lost."""
 _LOCAL_DATA_MUTE = f"{keys.MUTES}service-local-data"
 
 Get = Callable[[str], Stored | None]
@@ -128,6 +130,13 @@ class DataClaim(NamedTuple):
         return self.node == host.node and self.machine in {"", host.machine}
 
 
+class RecordCopy(NamedTuple):
+    """What each host remembers of a record, because a restored backup may predate the record."""
+
+    cluster: str = ""
+    pinned_data: tuple[str, ...] = ()
+
+
 class SetRecord(NamedTuple):
     unit: str
     needs: Needs = Needs()
@@ -154,6 +163,21 @@ class SetRecord(NamedTuple):
         """Return whether a host other than `node` may have the set's data, or use its disks."""
         is_restricted = self.needs.pinned_data or self.needs.unaccepted(self.claim.in_use)
         return bool(is_restricted) and (self.is_claim_unknown or self.claim.node != node)
+
+    def copy_for(self, cluster: str) -> RecordCopy | None:
+        """Return what a host of this cluster must remember, or None if nothing is at risk."""
+        return RecordCopy(cluster, self.needs.pinned_data) if self.protects_data else None
+
+    def completed(self, copy: RecordCopy | None, cluster: str) -> SetRecord:
+        """Return the record with what a host remembers from an earlier cluster. The copy is
+        obsolete once an agent of this cluster has claimed the set."""
+        claim = self.claim
+        if copy is None or copy.cluster == cluster or (claim.cluster == cluster and claim.lease):
+            return self
+        needs = self.needs._replace(local_data=_union(self.needs.local_data, copy.pinned_data))
+        if claim.node:  # It is from the backup, or an administrator has assigned the data.
+            return self._replace(needs=needs)
+        return self._replace(needs=needs, claim=DataClaim(cluster=_EARLIER), is_claim_unknown=True)
 
     def released(self) -> SetRecord:
         """Return the record after the claim's host has stopped using the set's disks."""

@@ -48,6 +48,7 @@ from raftd.ha.systemd.unit import ADDRESS
 from raftd.workloads.agents import Report
 from raftd.workloads.fact_codes import AgentFact, Code
 from raftd.workloads.services import FAILED_CHECK
+from raftd.workloads.set_records import RecordCopy
 from raftd.workloads.status import QueueStatus
 
 POLL_S = 1.0
@@ -90,7 +91,9 @@ class Agent:
         self._own = OwnSetup(
             settings, self.runner, self.blockers, self._reporting.inspection, self.uuids
         )
-        self.recorded = RecordedSet(self._own, self.tenure, queue, host, self._machine)
+        self.recorded = RecordedSet(
+            self._own, self.tenure, queue, host, self._machine, files.record_copy()
+        )
         self._persisting = PeriodicTask(host.etc, PERSIST_S, None)
         self._check = None if settings.check is None else Check(settings.check, host, files)
         self.standby_check: Check | None = None
@@ -216,7 +219,7 @@ class Agent:
 
     def report(self, failure: str = "") -> None:
         """Publish the agent's report and the set's record if they have changed, and save the
-        settings if that is due."""
+        settings and the record's copy if that is due."""
         self.uuids.poll()
         is_supervised = self.state in {State.RUNNING, State.RESTARTING, State.HELD}
         if is_supervised and self.is_running:
@@ -246,8 +249,12 @@ class Agent:
             self.run_log.flush()
         # In these states, the node has granted a lease, and has therefore accepted the settings.
         if self.state in {State.WAITING, State.RUNNING, State.HELD}:
-            persist = partial(valid_settings.persist, self.name, self.files)
-            self._persisting.poll(self.host.now(), persist)
+            self._persisting.poll(self.host.now(), partial(self._persist, self.recorded.copy))
+
+    def _persist(self, copy: RecordCopy | None) -> None:
+        """Save what the next boot needs. This accesses the disk. Raises OSError."""
+        valid_settings.persist(self.name, self.files)
+        self.files.save_record_copy(copy)
 
     def update_blockers(self, wait: Wait, *, has_lock: bool = False) -> None:
         """Update the blockers and log new ones. Forget the failures that a repair explains."""

@@ -9,6 +9,9 @@ replicated disks (raftd.workloads.disk_users). A holder uses them in this order:
 
 Every agent also records that its host has the set (raftd.workloads.host_records).
 
+A restore can lose the record. Every agent therefore keeps a `RecordCopy`, from which it completes
+the record of a new cluster.
+
 The claim comes before the start, because the start may already change data.
 """
 
@@ -23,7 +26,7 @@ from raftd.ha.agent.queue import Queue, is_queued
 from raftd.ha.agent.tenure import Tenure
 from raftd.ha.local.host import Host
 from raftd.workloads import disk_users, keys, services, set_records, vetoes
-from raftd.workloads.set_records import Claimant, Risk, SetRecord
+from raftd.workloads.set_records import Claimant, RecordCopy, Risk, SetRecord
 
 POLL_S = 5.0
 """How often the records are read. A start does not rely on that: see `confirm`."""
@@ -33,7 +36,13 @@ VETOED_POLL_S = 1.0
 
 class RecordedSet:
     def __init__(
-        self, own: OwnSetup, tenure: Tenure, queue: Queue, host: Host, machine: str
+        self,
+        own: OwnSetup,
+        tenure: Tenure,
+        queue: Queue,
+        host: Host,
+        machine: str,
+        copy: RecordCopy | None,
     ) -> None:
         self._own = own
         self._tenure = tenure
@@ -43,6 +52,8 @@ class RecordedSet:
         self._identified_lease: int | None = None
         """The lease for which `_claimant` was read. A lease outlives no change of the cluster."""
         self.record = SetRecord(queue.unit)
+        self.copy = copy
+        """What this host remembers of the record. The agent saves it regularly."""
         self._disk_entries: dict[str, str] = {}
         self._revision = -1
         """The store's revision just before the records were read."""
@@ -165,7 +176,21 @@ class RecordedSet:
             item.key.removeprefix(prefix): item.value.decode(errors="replace")
             for item in page.items
         }
-        self._revision = page.revision
+        if self._complete_record():
+            self._revision = page.revision
+
+    def _complete_record(self) -> bool:
+        """Add what a restore has lost to the record, and update the copy. Return False if the
+        record must be read again. Raises CallFailed."""
+        stored = self.record
+        cluster = self._claimant.cluster
+        # The vetoes apply even while the write fails.
+        self.record = stored.completed(self.copy, cluster)
+        if self.record != stored:
+            self._write(self.record, self.record.changes(stored))
+            return False
+        self.copy = stored.copy_for(cluster)
+        return True
 
     # ---- writing
 

@@ -23,6 +23,7 @@
 /etc/raftd/elected/NAME.storage A line for each unit in `Storage.guarded`, with its control group.
 /etc/raftd/elected/NAME.hold    The lease of a hold on this host.
 /etc/raftd/elected/NAME.holder  The node and the cluster ID of a hold on another host.
+/etc/raftd/elected/NAME.record  The `RecordCopy` as a JSON object, if the set has data to protect.
 /etc/raftd/elected/NAME.settings  The last valid settings, for the next boot. Only root can read it.
 
 These are in /etc because generators run before a separate /var is mounted. A running
@@ -37,6 +38,7 @@ reverse. Both releases must therefore understand each of these files.
 from __future__ import annotations
 
 import fcntl
+import json
 import os
 import re
 from collections.abc import Sequence
@@ -59,6 +61,8 @@ from raftd.ha.local.host_files import PERMANENT_UNITS, RUNTIME_UNITS, HostFiles
 from raftd.ha.systemd.storage import HELPER, Storage
 from raftd.ha.systemd.unit import AGENT, address_of, elected_by
 from raftd.ha.systemd.unit_set import SetUnit
+from raftd.workloads import stored_json
+from raftd.workloads.set_records import RecordCopy
 
 TOP = ""
 """The prefix of all paths, which tests replace."""
@@ -195,7 +199,7 @@ class Files(HostFiles):
             return True
 
         remove(f"{self._permit}.notify")
-        for suffix in ("set", "users", "storage", "settings", "holder"):
+        for suffix in ("set", "users", "storage", "settings", "holder", "record"):
             with suppress(OSError):  # A leftover file has no effect without an agent.
                 self._saved_file(suffix).unlink()
         # The guards stay until systemd is reloaded. Any text in the permit lets the units start.
@@ -231,6 +235,25 @@ class Files(HostFiles):
         if text != self.saved_settings():
             self._create_directory()
             replace_file(f"{self._saved}/{self._name}.settings", text.encode(), 0o600, sync=True)
+
+    def record_copy(self) -> RecordCopy | None:
+        """Return the saved copy of the record. A corrupt or unreadable copy belongs to no cluster,
+        so it still shows that the set has run before."""
+        try:
+            text = read_text(self._saved_file("record"))
+        except Unreadable:
+            return RecordCopy()
+        return None if text is None else stored_json.decode(RecordCopy(), text)
+
+    def save_record_copy(self, copy: RecordCopy | None) -> None:
+        """Save the copy durably, or remove it, unless it is unchanged."""
+        if copy == self.record_copy():
+            return
+        path = self._saved_file("record")
+        if copy is None:
+            path.unlink(missing_ok=True)
+        else:
+            self._replace(path, json.dumps(copy._asdict()), sync=True)
 
     def shared_result(self, name: str) -> str:
         """Return the query result that any agent has shared under `name`, or an empty string."""

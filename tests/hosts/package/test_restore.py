@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from tests.hosts.package.elected import APP
+from tests.hosts.package.elected import APP, install_local_database
 from tests.hosts.package.hosts import tokens_in
 from tests.hosts.package.services import holder, never_twice
 from tests.hosts.package.units_command import units
@@ -99,3 +99,22 @@ def test_a_host_that_was_recovered_in_a_partition_waits_for_the_old_cluster(host
         first.sh("systemctl disable --now raftd@node1")
         third.until("systemctl is-active app", 150)
         assert not second.has_processes("app.service")
+
+
+def test_local_data_stays_protected_after_a_restore_of_an_older_backup(hosts):
+    hosts.form_cluster("--tokens")
+    first, second, _ = hosts.values()
+    first.sh("raftctl snapshot save /root/backup")
+    for host in (second, first):
+        install_local_database(host, "shop")
+        units(host, "add shop --accept no-failover")
+        host.until("grep /var/lib/shop /etc/raftd/elected/shop.service.record")
+    for host in (first, second):
+        host.sh("systemctl stop raftd-elect@shop")
+    set_aside(hosts, *hosts)
+    start_cluster(hosts, first.sh("raftd restore /root/backup"))
+    first.sh("systemctl start raftd-elect@shop")
+    first.until("raftctl units | grep 'unknown which host has its current data'", 150)
+    second.sh("systemctl start raftd-elect@shop; raftctl units record shop --data-on node2")
+    second.until("systemctl is-active shop")
+    assert not first.has_processes("shop.service")

@@ -270,6 +270,7 @@ class FakeFiles(Files):
         self._machine = machine
         self._held = self._members = None
         self.holder = ""
+        self.copy = None
         self.is_full = False
         self.unreadable = set()
         """Which of the files "hold" and "holder" cannot be read."""
@@ -374,6 +375,14 @@ class FakeFiles(Files):
         if self.is_full:
             raise OSError(28, "No space left on device")
         self.holder = text
+
+    def record_copy(self):
+        use_disk(self._machine)
+        return self.copy
+
+    def save_record_copy(self, copy):
+        use_disk(self._machine)
+        self.copy = copy
 
     def other_sets(self):
         use_disk(self._machine)

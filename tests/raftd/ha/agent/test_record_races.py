@@ -37,7 +37,7 @@ def recorded_set(queue, setup=WITH_DISK):
     tenure = SimpleNamespace(lease=lease, hold=None, has_lock=True)
     tenure.is_fenced = tenure.may_be_running = False
     host = SimpleNamespace(now=float, debug=lambda *_: None)
-    recorded = RecordedSet(own, tenure, queue, host, "machine")
+    recorded = RecordedSet(own, tenure, queue, host, "machine", None)
     recorded.read()
     return recorded, lease
 

@@ -16,6 +16,7 @@ from raftd.ha.local.files import Files, SavedLease
 from raftd.ha.local.shared_disks import SharedDisks
 from raftd.ha.systemd.mounts import Mounts
 from raftd.ha.systemd.unit_set import SetUnit
+from raftd.workloads.set_records import RecordCopy
 from tests.raftd.ha.unit_graph import APP, IP
 
 SAVED = f"etc/raftd/elected/{APP}"
@@ -117,3 +118,16 @@ def test_a_disk_counts_as_mounted_while_the_mounts_cannot_be_read():
     disks = SharedDisks(runner, SimpleNamespace(mounts_of=mounts_of))
     assert disks.still_mounted(None) == ["srv.mount"]
     assert not disks.are_unused(None)
+
+
+def test_a_damaged_copy_of_the_record_still_shows_that_the_set_has_run(files, tmp_path):
+    path = tmp_path / f"{SAVED}.record"
+    copy = RecordCopy("cluster", ("/var/lib/app",))
+    files.save_record_copy(copy)
+    assert files.record_copy() == copy
+    path.write_text("{")
+    assert files.record_copy() == RecordCopy()
+    files.save_record_copy(None)
+    assert files.record_copy() is None
+    make_unreadable(path)
+    assert files.record_copy() == RecordCopy()
