@@ -13,9 +13,10 @@ _HEADING = """\
 #!/bin/sh
 (
 # The sets, jobs and timers of a raftd host, as printed by `raftctl setup`. It may have passwords.
-# Run this script as root on a host that has joined the cluster. It checks everything first, adds
-# what is missing, and overwrites nothing. It does not copy software, data, the configuration of
-# services, or the node's own configuration.
+# Run this script as root on a host that has joined the cluster. It checks the host first, adds
+# what is missing, and overwrites nothing. If `raftctl units add` refuses a set, remove the cause or
+# accept the risk with `raftctl units record`, and run the script again. The script does not copy
+# software, data, the configuration of services, or the node's own configuration.
 # The shell runs nothing before it has read the closing parenthesis in the last line.
 """
 
