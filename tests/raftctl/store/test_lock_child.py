@@ -139,3 +139,11 @@ def test_an_error_in_the_guard_stops_a_command_that_still_runs(host, fails_at):
         assert host.thread_errors == [host.lock.error]
     else:
         assert (result, host.thread_errors) == (7, [])
+
+
+@pytest.mark.parametrize("program", ["sudo", "/usr/bin/doas"])
+def test_lock_refuses_a_command_that_it_could_not_stop(raftctl, monkeypatch, program):
+    monkeypatch.setattr("os.geteuid", lambda: 1000)
+    result = raftctl("lock", "backup", "--", program, "--version")
+    assert result.code == ExitCode.USAGE
+    assert "Run `sudo raftctl lock` instead" in " ".join(result.err.split())

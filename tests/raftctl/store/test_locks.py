@@ -88,14 +88,6 @@ def test_break_closes_the_holders_lease_with_the_reason(
     assert (asked["lease"], asked["reason"]) == (41, "it hangs")
 
 
-@pytest.mark.parametrize("program", ["sudo", "/usr/bin/doas"])
-def test_lock_refuses_a_command_that_it_could_not_stop(raftctl, monkeypatch, program):
-    monkeypatch.setattr("os.geteuid", lambda: 1000)
-    result = raftctl("lock", "backup", "--", program, "--version")
-    assert result.code == ExitCode.USAGE
-    assert "Run `sudo raftctl lock` instead" in " ".join(result.err.split())
-
-
 @pytest.mark.parametrize("words", [("check", "x", "1"), ("break", "x", "--reason", "y")])
 def test_a_lock_that_is_not_held_exits_with_status_5(
     raftctl: Raftctl, words: tuple[str, ...]
