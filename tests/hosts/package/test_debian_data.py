@@ -79,7 +79,7 @@ CASES = {
     "unbound": Case("unbound", "", f"{DIG}; unbound-control reload; {DIG}", []),
     "dnsmasq": Case("dnsmasq", "", DIG, []),
     "dnsmasq with DHCP": Case("dnsmasq", DHCP, DIG, ["/var/lib/misc"]),
-    "postfix": Case("postfix@-", "", f"{MAIL}; {MAIL} --ssl-reqd; sleep 2", []),
+    "postfix": Case("postfix", "", f"{MAIL}; {MAIL} --ssl-reqd; sleep 2", []),
     "samba": Case("smbd", SHARE, UPLOAD, ["/var/lib/samba"]),
     "redis": Case("redis-server", "", "redis-cli set a b; redis-cli save", ["/var/lib/redis"]),
 }
@@ -97,8 +97,11 @@ def idle_host(system, shared, log):
 
 
 def test_only_the_services_that_keep_state_have_local_data(system, shared, tmp_path):
+    cases = dict(CASES)
+    if system.name.startswith("bookworm"):  # There, postfix.service has no processes.
+        cases["postfix"] = cases["postfix"]._replace(unit="postfix@-")
     with idle_host(system, shared, tmp_path / "console.log") as host:
-        detected = {name: search(host, case) for name, case in CASES.items()}
+        detected = {name: search(host, case) for name, case in cases.items()}
     assert detected == {name: case.data for name, case in CASES.items()}
 
 
