@@ -104,11 +104,15 @@ class Site:
         """Run a playbook, and verify that it changes no file and restarts nothing."""
         before = self._files()
         run = self.run(*options, **keywords)
-        assert self._files() == before
+        changes = self._files() ^ before
+        assert not changes, sorted(changes)
         return run
 
     def _files(self):
-        return {node: host.sh(_FILES) for node, host in self.hosts.items() if not host.is_off()}
+        running = {node: host for node, host in self.hosts.items() if not host.is_off()}
+        return {
+            (node, line) for node, host in running.items() for line in host.sh(_FILES).splitlines()
+        }
 
     def status(self, node):
         return json.loads(self.hosts[node].until("raftctl status -o json"))

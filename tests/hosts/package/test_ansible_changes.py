@@ -117,7 +117,11 @@ def test_local_data_stops_the_playbooks_until_the_risk_or_the_outage_is_accepted
     first.until("systemctl is-active shop")
 
     both = shop(accept=["no-failover", "local-data"])
+    is_pinned = "grep /var/lib/shop /etc/raftd/elected/shop.service.record"
+    first.sh(is_pinned)
     assert site.run(**both).changed == {"node1"}
+    for host in site.hosts.values():  # The agents update their copies a few seconds later.
+        host.until(f"! {is_pinned}")
     assert site.run_without_effect(**both).changed == set()
     first.until("raftctl units move shop node2")
     assert second.show("shop", "ActiveState") == "active"
