@@ -14,6 +14,7 @@ import re
 import sys
 import tempfile
 import time
+from contextlib import suppress
 from pathlib import Path
 
 from tests.hosts.package import debian, faults
@@ -83,7 +84,9 @@ def memory_mib(host, *units):
     kib = 0
     for unit in units:
         for pid in (faults.control_group(host, unit) / "cgroup.procs").read_text().split():
-            kib += int(re.search(r"Pss: +(\d+)", Path(f"/proc/{pid}/smaps_rollup").read_text())[1])
+            with suppress(FileNotFoundError, ProcessLookupError):  # The process has exited.
+                usage = Path(f"/proc/{pid}/smaps_rollup").read_text()
+                kib += int(re.search(r"Pss: +(\d+)", usage)[1])
     return kib / 1024
 
 
