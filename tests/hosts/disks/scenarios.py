@@ -54,7 +54,8 @@ def link(lab, a, b):
     assert "has the current copy" in b.sh("raftctl disks use log --yes", 6)
     assert "is current or in use" in a.sh("raftctl disks discard log --yes", 6)
     a.sh("systemctl enable --runtime raftd-reboot.timer")
-    assert f"only {a.name} is known to have" in a.attempt("raftctl reboot --wait 3")[1]
+    refusal = a.sh("raftctl reboot --wait 3", 6)
+    assert f"only {a.name} is known to have" in refusal, refusal
     assert f"stays on {a.name}" in lab.ctl(f"drain {a.name}")
     a.heal()
     lab.await_write(b)
