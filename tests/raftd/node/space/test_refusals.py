@@ -121,7 +121,8 @@ async def test_another_program_that_takes_the_reserve_does_not_stop_leased_keys(
         disk.leave(MIB)
         await trio.sleep(4)
         assert not await accepts_puts(host)
-        figures = r"On n1, \S+ \w+ are free, and the reserve needs .* other files take 5\.\d MiB"
+        # The other files take 6.1 MiB, but appear smaller while the node's files outgrow the disk.
+        figures = r"On n1, \S+ \w+ are free, and the reserve needs .* other files take [56]\.\d MiB"
         assert re.search(figures, (await found(host))[FULL].cause)
         assert await do(host, Put(b"member", b"state", lease))
         disk.filler_bytes = 0
