@@ -211,6 +211,7 @@ def fenced(lab, a, b):
     lab.settle()
     for each in (a, b):
         each.sh(f"rm {file}; {restart}; systemctl disable --now raftd-fence@softdog; sync")
+    lab.ctl("units record writer --remove fence")
 
 
 @scenario
