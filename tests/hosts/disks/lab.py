@@ -126,6 +126,21 @@ class Lab:
         assert status in {None, done.returncode}, f"raftctl {words}: {done.stdout}{done.stderr}"
         return done.stdout + done.stderr
 
+    def move(self, unit, guest):
+        """Move a service to a guest whose daemons may have just started.
+
+        The holder removes a standby from the queue if its node does not report its status within
+        0.4 s. A busy emulated node needs twice as long, so this refusal is retried once."""
+        words = f"--timeout 120 units move {unit} {guest.name}"
+        try:
+            self.ctl(words)
+        except AssertionError as refusal:
+            if f"{guest.name} does not respond" not in str(refusal):
+                raise
+            note(f"  {guest.name} responded too slowly for the move")
+            time.sleep(20)
+            self.ctl(words)
+
     def findings(self):
         """Return the cause of each finding by its code, except the `ignored` ones."""
         try:

@@ -4,7 +4,7 @@ import time
 from contextlib import closing, contextmanager
 
 from tests.hosts.disks.lab import note, until
-from tests.hosts.disks.nfs_lab import CONFIG, FLOATING, Share, isolate_during_commit
+from tests.hosts.disks.nfs_lab import CONFIG, FLOATING, IS_SERVER, Share, isolate_during_commit
 from tests.hosts.disks.scenarios import scenario
 from tests.hosts.package.ordering import ordering_cycles
 
@@ -83,14 +83,26 @@ def shutdown(share, a, b):
     share.await_server(b)
 
 
-def tracker_dies(share, a, b):
-    a.sh("systemctl kill -s KILL nfsdcld")
+def break_server(share, a, b, command):
+    """Expect a failover. If `a` removes `b` from the queue (see `Lab.move`) and restarts the server
+    itself, repeat the fault once."""
+    count = "journalctl -b -u raftd-elect@nfs-server | grep 'its key was deleted' | wc -l"
+    before = b.sh(count)
+    a.sh(command)
+    until(lambda: b.succeeds(IS_SERVER) or b.sh(count) != before, f"{b.name} serves")
+    if not b.succeeds(IS_SERVER) and share.roles()[0] is a:
+        note(f"  {b.name} responded too slowly for the failover")
+        share.await_writes()
+        a.sh(command)
     share.await_server(b)
+
+
+def tracker_dies(share, a, b):
+    break_server(share, a, b, "systemctl kill -s KILL nfsdcld")
 
 
 def threads_stop(share, a, b):
-    a.sh("rpc.nfsd 0")
-    share.await_server(b)
+    break_server(share, a, b, "rpc.nfsd 0")
 
 
 FAULTS = (cycle_repaired, move, move_and_back, tracker_dies, primary_dies, isolated_and_back)
@@ -157,7 +169,7 @@ def unelected(share, a, b):
     before = b.sh(f"{export},crossmnt '*:/srv'; {identify}")
     share.mount({"parent": f"203.0.113.{b.number}"}, "/srv/log")
     lab.await_finding("replica-nfs", "the export /srv must be")
-    lab.ctl(f"--timeout 120 units move writer {a.name}")
+    lab.move("writer", a)
     lab.await_write(a)
     assert not share.lost(a, "/srv/log")
     share.await_server(b)

@@ -19,6 +19,7 @@ from tests.hosts.disks.lab import note, until
 from tests.hosts.package.pages import DOCS, follow
 
 CONFIG = "/etc/nfs.conf.d/failover.conf"
+IS_SERVER = "grep '^th [1-9]' /proc/net/rpc/nfsd"
 FLOATING = {"ipv4": "-o vers=4.2 203.0.113.10", "ipv6": "-o vers=4.1 [2001:db8::10]"}
 _CLIENT = """
 import fcntl, itertools, os, socket, sys, threading, time
@@ -130,7 +131,7 @@ class Share:
     def roles(self):
         """Wait until both copies are current. Return the server, and then its standby."""
         script = "grep '101: .* ro:Primary/Secondary ds:UpToDate/UpToDate' /proc/drbd"
-        script += "; grep '^th [1-9]' /proc/net/rpc/nfsd"
+        script += f"; {IS_SERVER}"
         guests = self.lab.guests
         (first,) = until(lambda: [e for e in guests if e.succeeds(script)], "NFS is redundant")
         until(self._has_standby, "the standby is eligible")
@@ -146,11 +147,11 @@ class Share:
         server.sh("echo Y >/proc/fs/nfsd/v4_end_grace || grep Y /proc/fs/nfsd/v4_end_grace")
 
     def move(self, guest):
-        self.lab.ctl(f"--timeout 120 units move nfs-server {guest.name}")
+        self.lab.move("nfs-server", guest)
         self.await_server(guest)
 
     def await_server(self, guest):
-        until(lambda: guest.succeeds("grep '^th [1-9]' /proc/net/rpc/nfsd"), f"{guest.name} serves")
+        until(lambda: guest.succeeds(IS_SERVER), f"{guest.name} serves")
 
     def times(self, name):
         return [at for at, line in self.acknowledged if line.startswith(name)]
