@@ -126,20 +126,22 @@ class Lab:
         assert status in {None, done.returncode}, f"raftctl {words}: {done.stdout}{done.stderr}"
         return done.stdout + done.stderr
 
-    def move(self, unit, guest):
-        """Move a service to a guest whose daemons may have just started.
+    def move_eventually(self, unit, guest):
+        """Move a service to a busy guest, and print each attempt that fails.
 
         The holder removes a standby from the queue if its node does not report its status within
-        0.4 s. A busy emulated node needs twice as long, so this refusal is retried once."""
-        words = f"--timeout 120 units move {unit} {guest.name}"
-        try:
-            self.ctl(words)
-        except AssertionError as refusal:
-            if f"{guest.name} does not respond" not in str(refusal):
-                raise
-            note(f"  {guest.name} responded too slowly for the move")
-            time.sleep(20)
-            self.ctl(words)
+        0.4 s, and a busy emulated node needs twice as long. The start of a large set can also
+        starve an emulated node until it loses the lock."""
+
+        def has_moved():
+            try:
+                self.ctl(f"--timeout 120 units move {unit} {guest.name}")
+            except AssertionError as failure:
+                note(f"  {str(failure).strip()}")
+                return False
+            return True
+
+        until(has_moved, f"{unit} has moved to {guest.name}", 400)
 
     def findings(self):
         """Return the cause of each finding by its code, except the `ignored` ones."""

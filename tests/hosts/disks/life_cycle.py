@@ -172,7 +172,7 @@ def replace_server(lab, a, b):
     a.sh(f"{ADD} --peer {b.name} --peer-address 198.51.100.{b.number}")
     b.sh(f"{ADD}; systemctl enable --now raftd-elect@writer; sync")
     lab.settle()
-    lab.move("writer", b)
+    lab.move_eventually("writer", b)
 
 
 @scenario

@@ -84,8 +84,8 @@ def shutdown(share, a, b):
 
 
 def break_server(share, a, b, command):
-    """Expect a failover. If `a` removes `b` from the queue (see `Lab.move`) and restarts the server
-    itself, repeat the fault once."""
+    """Expect a failover. If `a` removes `b` from the queue (see `Lab.move_eventually`) and restarts
+    the server itself, repeat the fault once."""
     count = "journalctl -b -u raftd-elect@nfs-server | grep 'its key was deleted' | wc -l"
     before = b.sh(count)
     a.sh(command)
@@ -113,7 +113,7 @@ def different_scopes(share, a, b):
     """A control: the clients lose their locks, and raftd reports the risk."""
     with edited(b, CONFIG, "s/example.com/example.org/"):
         share.lab.await_finding("replica-nfs", "differ in their scope")
-        share.move(b)
+        share.lab.move_eventually("nfs-server", b)
         until(lambda: any("obtained" in each for each in share.errors), "a lock is lost")
         note(f"  different scopes: {share.errors}")
         share.unmount()
@@ -124,7 +124,7 @@ def lose_through_permanent_address(share, a, b):
     is restarted while a stop of the server is blocked, and the port is not the default one."""
     with edited(b, CONFIG, "s/^host.*/port = 3049/"):
         share.lab.await_finding("replica-nfs", "listens on *")
-        share.move(b)
+        share.lab.move_eventually("nfs-server", b)
         share.mount({"own": f"-o port=3049 203.0.113.{b.number}"})
         b.sh("systemctl kill -s STOP raftd-replica@nfs")
         isolate_during_commit(b, a)
@@ -169,7 +169,7 @@ def unelected(share, a, b):
     before = b.sh(f"{export},crossmnt '*:/srv'; {identify}")
     share.mount({"parent": f"203.0.113.{b.number}"}, "/srv/log")
     lab.await_finding("replica-nfs", "the export /srv must be")
-    lab.move("writer", a)
+    lab.ctl(f"--timeout 120 units move writer {a.name}")
     lab.await_write(a)
     assert not share.lost(a, "/srv/log")
     share.await_server(b)

@@ -147,7 +147,7 @@ class Share:
         server.sh("echo Y >/proc/fs/nfsd/v4_end_grace || grep Y /proc/fs/nfsd/v4_end_grace")
 
     def move(self, guest):
-        self.lab.move("nfs-server", guest)
+        self.lab.ctl(f"--timeout 120 units move nfs-server {guest.name}")
         self.await_server(guest)
 
     def await_server(self, guest):
